@@ -1,4 +1,4 @@
-//! The pause before the next attempt.
+//! Exponential backoff with jitter between the attempts of a command.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The state of one command: where to send it next, and when to give up.
+//! The retry logic of one command: where to send it next, and when to give up.
 //!
 //! A command is repeated until it has an answer or its deadline passes. Reads can always be repeated, and so can writes
 //! under a session, because they run at most once. Other writes are repeated only if the earlier attempt certainly did
@@ -38,7 +38,7 @@ pub(crate) enum Step {
     /// Take another session and try again. The shard does not accept the current one, and the write certainly did not
     /// run.
     Reopen,
-    /// Wait until then.
+    /// Sleep until this time.
     Sleep(Moment),
     /// The command has ended.
     End(Result<Reply, Error>),
@@ -57,12 +57,13 @@ pub enum AttemptEnd {
     Silence(Duration),
 }
 
-/// The times of a command that blocks. Each attempt has the same arguments, and so waits anew.
+/// The timing of a blocking command such as BLPOP. Each attempt has the same arguments, and so waits for the full
+/// timeout again.
 #[derive(Clone, Copy, Debug)]
 struct Blocking {
-    /// For how long a node may hold an attempt.
+    /// How long a node may block an attempt.
     timeout: Duration,
-    /// For how long it is repeated after a node that held it has failed.
+    /// How long the command is retried after the node on which it was blocked has failed.
     patience: Duration,
     /// When the last attempt began.
     sent_at: Moment,
@@ -136,7 +137,7 @@ impl Call {
         self.blocking.is_some()
     }
 
-    /// No attempt begins from then on.
+    /// No attempt starts after this time.
     pub(crate) fn deadline(&self) -> Moment {
         self.deadline
     }
@@ -173,7 +174,7 @@ impl Call {
             };
         }
         let until = match (&mut self.blocking, self.effect) {
-            // It is not cut off at the deadline: only its reply can tell that it has taken nothing.
+            // Wait past the deadline: only the reply can tell that the command has popped nothing.
             (Some(blocking), _) => {
                 blocking.sent_at = now;
                 now + blocking.timeout + blocking.patience
@@ -202,7 +203,7 @@ impl Call {
             && matches!(end, AttemptEnd::Lost(_))
             && now > blocking.sent_at + self.attempt_max
         {
-            // The time for which a node has held it is no time of failures.
+            // The time spent blocked does not count against the retries.
             self.deadline = self.deadline.max(now + blocking.patience);
             self.failures = 0;
         }
@@ -298,7 +299,7 @@ impl Call {
         self.hints = 0;
         self.wake_at = Some(now + backoff::wait(self.failures, rng));
         self.avoid = Some(route.addr.clone());
-        // The report of a node that there is no majority says more than a node that cannot be reached.
+        // A node's report that there is no majority is more informative than a connection error, so keep it.
         if !(matches!(reason, Reason::NoConnection { .. }) && self.knows_no_majority()) {
             self.last = Some(reason);
         }

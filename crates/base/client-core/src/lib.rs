@@ -1,8 +1,8 @@
-//! The decisions of Quorate's client: where a command goes, what to do when an attempt has ended, and under which
-//! identity a write is sent.
+//! The sans-I/O core of Quorate's client: it decides where a command goes, whether and when to retry it, and under
+//! which session and sequence number a write is sent.
 //!
-//! There are no sockets, clocks or tasks here. Times and random numbers are arguments. `quorate-client` runs the
-//! [`Machine`] on real connections, and the simulator on simulated ones.
+//! It uses no sockets, clocks or tasks; times and random numbers are arguments. `quorate-client` runs the [`Machine`]
+//! on real connections, and the simulator on simulated ones.
 //!
 //! ```
 //! use std::time::Duration;
@@ -42,5 +42,5 @@ pub use quorate_request::{Identity, raw_session};
 pub use routes::{Mode, Route};
 pub use usage::{FOREVER, Usage};
 
-/// A point in time, as the time since the client began.
+/// A point in time, measured from the client's creation.
 pub type Moment = Duration;

@@ -1,4 +1,4 @@
-//! The client as a deterministic machine. Its driver asks what to do next, does it, and reports how that ended.
+//! The client as a deterministic state machine. Its driver asks what to do next, does it, and reports the result.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::routes::{Route, Routes};
 use crate::sessions::Sessions;
 use crate::usage::FOREVER;
 
-/// The settings that decisions depend on.
+/// The settings for retries and sessions.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The longest time to wait for one attempt, if the command can be repeated.
@@ -34,17 +34,17 @@ impl Default for Settings {
     }
 }
 
-/// A command of the client's own, which the driver runs beside the others.
+/// A command that the client issues for itself. The driver runs it concurrently with the user's commands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BackgroundCall {
-    /// The map of slots is out of date.
+    /// Refreshes the slot map, which is out of date.
     ReadMap,
-    /// Writes need another session.
+    /// Opens another session for writes.
     OpenSession,
 }
 
 impl BackgroundCall {
-    /// The command's words.
+    /// The command's arguments.
     #[must_use]
     pub fn args(self) -> &'static [&'static [u8]] {
         match self {
@@ -66,10 +66,10 @@ pub struct Command {
     asked: Route,
 }
 
-/// Under which identity an attempt at a write is sent.
+/// The session and sequence number with which an attempt at a write is sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Once {
-    /// The same for all attempts, unless a shard refuses the session.
+    /// The write's identity. It is the same for all attempts, unless a shard refuses the session.
     pub write: Identity,
     /// The lowest number of the session whose answer is still wanted.
     pub lowest: u64,
@@ -78,24 +78,25 @@ pub struct Once {
 /// What the driver does next for a command.
 #[derive(Debug)]
 pub enum Step {
-    /// Send the command there, and wait for an answer until then.
+    /// Send the command, and wait for an answer.
     Send {
         /// The node, and how it treats the command.
         route: Route,
-        /// The end of the attempt.
+        /// When the attempt times out.
         until: Moment,
         /// The identity of a write that runs once.
         once: Option<Once>,
     },
-    /// Wait until then.
+    /// Sleep until this time.
     Sleep(Moment),
-    /// Wait until a session was opened, or could not be, or a command was released, and no longer than until then.
+    /// Wait until opening a session has succeeded or failed, or a command was released, but no longer than until this
+    /// time.
     AwaitSession(Moment),
     /// The command has ended.
     End(Result<Reply, Error>),
 }
 
-/// What a client knows and decides.
+/// A client's state: its routing table and its sessions.
 #[derive(Debug)]
 pub struct Machine {
     settings: Settings,
@@ -138,10 +139,11 @@ impl Machine {
         }
     }
 
-    /// Begins a command that a node may hold for `timeout`, at most [`FOREVER`]. It is repeated until `patience` after
-    /// that, or after the loss of a node that held it. The driver gives each attempt a connection of its own.
+    /// Begins a command that may block for `timeout`, at most [`FOREVER`]. It is retried for `patience` after that, or
+    /// after the loss of a node on which it was blocked. The driver must give each attempt its own connection.
     ///
-    /// A write gets a session of its own, because a shard keeps all answers of a session from the oldest open one on.
+    /// A blocking write gets its own session, because a shard keeps all answers of a session from its oldest unfinished
+    /// write on.
     #[must_use]
     pub fn begin_blocking(
         &self,
@@ -187,7 +189,8 @@ impl Machine {
         }
     }
 
-    /// Under which identity a write is sent now. `None` for another command, and for a write that was not sent.
+    /// The identity under which a write is currently sent. `None` for other commands, and for a write that has none
+    /// yet.
     #[must_use]
     pub fn once(&self, command: &Command) -> Option<Once> {
         command.identity.map(|write| Once {
@@ -219,7 +222,7 @@ impl Machine {
         }
     }
 
-    /// Takes a command back, ended or not. Returns whether writes that wait for a session may go on.
+    /// Releases a command, finished or not. Returns whether writes that are waiting for a session should try again.
     pub fn release(&mut self, command: &mut Command) -> bool {
         let Some(write) = command.identity.take() else {
             return false;
@@ -232,7 +235,8 @@ impl Machine {
         true
     }
 
-    /// The background calls that came up. The driver begins each as a [`Effect::Read`] without a slot, and reports its end.
+    /// Takes the background calls that are due. The driver begins each as an [`Effect::Read`] without a slot, and
+    /// reports its end.
     pub fn take_background_calls(&mut self) -> Vec<BackgroundCall> {
         std::mem::take(&mut self.background_calls)
     }
@@ -258,11 +262,11 @@ impl Machine {
         false
     }
 
-    /// Takes the first map of slots, which `route` was asked for.
+    /// Handles the reply to the first `CLUSTER SLOTS`, which was sent to `route`.
     ///
     /// # Errors
     ///
-    /// Why there is none.
+    /// If the attempt failed.
     pub fn first_map(&mut self, end: AttemptEnd, route: &Route, now: Moment) -> Result<(), Error> {
         let mut call = Call::new(Effect::Read, None, now, self.settings.attempt_max);
         call.attempt_ended(end, route, now, &mut self.routes, &mut self.rng);
@@ -303,7 +307,7 @@ mod tests {
         ));
     }
 
-    /// Sends an attempt that ends so; returns its identity.
+    /// Sends one attempt that ends with `end`, and returns its identity.
     fn attempt(machine: &mut Machine, command: &mut Command, end: AttemptEnd) -> Option<Once> {
         match machine.next(command, Moment::ZERO) {
             Step::Send { route, once, .. } => {
@@ -386,7 +390,7 @@ mod tests {
         };
         lose(0, 50);
         lose(50, 100);
-        // A node that closes the connection at once has not held it.
+        // A node that closes the connection at once has not blocked the command.
         lose(109, 109);
         let end = machine.next(&mut command, Moment::from_secs(110));
         assert!(matches!(end, Step::End(Err(Error::Unknown { .. }))), "{end:?}");

@@ -112,7 +112,7 @@ fn decode_at(buf: &[u8], from: usize, depth: usize) -> Result<Option<(Reply, usi
     Ok(Some((reply, after)))
 }
 
-/// The line that begins at `from`, without its line break, and the position behind that.
+/// The line that begins at `from`, without its line break, and the position after it.
 fn line(buf: &[u8], from: usize) -> Result<Option<(&[u8], usize)>, Malformed> {
     match buf[from..].iter().position(|&b| b == b'\r') {
         Some(len) => match buf.get(from + len + 1) {

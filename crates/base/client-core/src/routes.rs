@@ -1,4 +1,4 @@
-//! Decides where commands go, from the map of slots and from which nodes failed.
+//! Routing: chooses the node for a command, from the slot map and from recent connection failures.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub enum Mode {
 pub struct Route {
     /// `host:port`.
     pub addr: String,
-    /// For commands whose shard it does not lead.
+    /// How the node should treat the command if it does not lead the shard.
     pub mode: Mode,
 }
 

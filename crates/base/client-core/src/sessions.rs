@@ -1,4 +1,5 @@
-//! Under which identity a write is sent. Sessions are opened by the nodes, so writes may have to wait for one.
+//! Assigns a session and sequence number to each write, for exactly-once execution. Sessions are opened by a node, so a
+//! write may have to wait for one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,30 +8,30 @@ use quorate_request::Identity;
 
 use crate::error::SessionId;
 
-/// So many sessions are used side by side.
+/// The most sessions in use at a time.
 const SESSIONS_MAX: usize = 64;
 
-/// What a write is given.
+/// The result of asking for a write's identity.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Assigned {
     /// None: the caller waits until a session is opened or a write ends.
     pub(crate) identity: Option<Identity>,
-    /// The caller sees to it that another session is opened; nobody else will.
+    /// The caller must open another session; nobody else will.
     pub(crate) must_open: bool,
 }
 
-/// The client's sessions. Times count from any moment.
+/// The client's sessions. Times may have any origin.
 #[derive(Debug)]
 pub(crate) struct Sessions {
     sessions: quorate_request::Sessions<()>,
-    /// Sessions for one blocking write at a time, with the time of their opening: those that have one, and those that are
-    /// free, with their next number.
+    /// Each blocking write has a session to itself. `lent` has the sessions in use, and `free` the others with their
+    /// next number, each with its opening time.
     lent: BTreeMap<u128, u64>,
     free: Vec<(Identity, u64)>,
     is_opening: bool,
     /// Whether the session that is being opened is for blocking writes.
     opens_alone: bool,
-    /// A session is given no more writes when it is so old.
+    /// The age at which a session gets no more writes.
     reopen_ms: u64,
 }
 
@@ -51,12 +52,12 @@ impl Sessions {
         let identity = self.sessions.assign((), now_ms, self.reopen_ms);
         let must_open = identity.is_none() && !self.is_opening && self.sessions.may_open(());
         self.is_opening |= must_open;
-        // It does not wait for the next session if one of those that are there can take it.
+        // Do not wait for the new session if an existing one can take the write.
         let identity = identity.or_else(|| self.sessions.assign_more((), now_ms, self.reopen_ms));
         Assigned { identity, must_open }
     }
 
-    /// An identity in a session that has no other write until this one has ended.
+    /// An identity for a blocking write, in a session that gets no other write until this one has ended.
     pub(crate) fn assign_alone(&mut self, now_ms: u64) -> Assigned {
         let reopen_ms = self.reopen_ms;
         self.free
@@ -71,7 +72,7 @@ impl Sessions {
         Assigned { identity, must_open }
     }
 
-    /// The session that was to be opened is, or could not be.
+    /// Reports the result of opening a session; `None` if it failed.
     pub(crate) fn opened(&mut self, id: Option<SessionId>, now_ms: u64) {
         self.is_opening = false;
         match (id, std::mem::take(&mut self.opens_alone)) {
@@ -81,7 +82,7 @@ impl Sessions {
         }
     }
 
-    /// The lowest number of the session that is still wanted, for an attempt at a write of it.
+    /// The lowest sequence number whose answer is still needed, to be sent with `write`.
     pub(crate) fn lowest(&self, write: Identity) -> u64 {
         self.sessions.lowest(write)
     }
@@ -95,13 +96,13 @@ impl Sessions {
         self.sessions.end(write);
     }
 
-    /// It ended, and nobody knows how.
+    /// Notes that a write ended with an unknown outcome.
     pub(crate) fn unsettled(&mut self, write: Identity) {
         self.lent.remove(&write.session);
         self.sessions.end_unsettled(write);
     }
 
-    /// A shard does not know the session, or takes it for one from the future.
+    /// Notes that a shard has refused the write's session, as forgotten or as opened in the future.
     pub(crate) fn refused(&mut self, write: Identity) {
         self.lent.remove(&write.session);
         self.sessions.refuse(write);

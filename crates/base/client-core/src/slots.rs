@@ -1,4 +1,4 @@
-//! Which slot a key is in, and which node serves a slot: for programs that speak to nodes by themselves.
+//! The slot of a key, and the map from slots to nodes, for programs that talk to nodes directly.
 
 #[doc(inline)]
 pub use quorate_request::{DATABASES_SLOT, SLOTS, slot_of};
@@ -11,18 +11,18 @@ pub struct SlotMap {
     addrs: Vec<String>,
     /// Index into `addrs` by slot; empty: nothing is known.
     owner: Vec<Option<u16>>,
-    /// By node, how many slots it has: the same as counting it in `owner`.
+    /// The number of slots of each node, derived from `owner`.
     owned: Vec<u16>,
 }
 
 impl SlotMap {
-    /// The nodes heard of, in the order in which they were; a node keeps its place.
+    /// All known nodes, in the order in which they were learned. A node's index never changes.
     #[must_use]
     pub fn addrs(&self) -> &[String] {
         &self.addrs
     }
 
-    /// Adds a node without slots, if it is new, and returns its place.
+    /// Adds a node without slots if it is new, and returns its index.
     pub fn intern(&mut self, addr: &str) -> usize {
         self.addrs.iter().position(|a| a == addr).unwrap_or_else(|| {
             self.addrs.push(addr.to_owned());
@@ -31,7 +31,8 @@ impl SlotMap {
         })
     }
 
-    /// Takes a CLUSTER SLOTS reply that `from` (host:port) gave; false if it is none, or empty.
+    /// Updates the map from a CLUSTER SLOTS reply of the node `from` (host:port). Returns false if the reply is
+    /// malformed or empty.
     pub fn take(&mut self, reply: &Reply, from: &str) -> bool {
         let Reply::Array(runs) = reply else {
             return false;
@@ -49,7 +50,7 @@ impl SlotMap {
             };
             let host = match node.first() {
                 Some(Reply::Bulk(host)) if !host.is_empty() => String::from_utf8_lossy(host).into_owned(),
-                // No host: the one that was asked.
+                // An empty host means the node that was asked.
                 _ => host_of(from).to_owned(),
             };
             let (Ok(first), Ok(last)) = (u16::try_from(*first), u16::try_from(*last)) else {
@@ -64,7 +65,7 @@ impl SlotMap {
         any
     }
 
-    /// Takes the address of a MOVED error that `from` gave for `slot`.
+    /// Updates the map from a MOVED error that the node `from` sent for `slot`.
     pub fn moved(&mut self, slot: u16, addr: &str, from: &str) {
         // `:7001` means the host that was asked.
         let node = if addr.starts_with(':') {
@@ -75,7 +76,7 @@ impl SlotMap {
         self.set(slot, node);
     }
 
-    /// The place in [`Self::addrs`] of the node that serves `key`.
+    /// The index in [`Self::addrs`] of the node that serves `key`.
     #[must_use]
     pub fn node_of(&self, key: &[u8]) -> Option<usize> {
         // Nothing known: the key need not be hashed.
@@ -85,7 +86,7 @@ impl SlotMap {
         self.node_of_slot(slot_of(key))
     }
 
-    /// The same for a slot.
+    /// The index in [`Self::addrs`] of the node that serves `slot`.
     #[must_use]
     pub fn node_of_slot(&self, slot: u16) -> Option<usize> {
         self.owner
@@ -101,9 +102,9 @@ impl SlotMap {
         !self.owner.is_empty() && self.owner.iter().all(Option::is_some)
     }
 
-    /// The node does not answer: its slots are nobody's until somebody says more.
+    /// Unassigns the slots of a node that does not answer.
     pub fn forget(&mut self, node: usize) {
-        // A connection may break under a hundred thousand commands, each of which comes here.
+        // Return early: when a connection breaks, each of its many pending commands calls this.
         if self.owned.get(node).is_none_or(|owned| *owned == 0) {
             return;
         }

@@ -1,4 +1,5 @@
-//! What the words of a command say about how to send it, where its caller cannot be expected to know.
+//! Derives from a raw command's arguments how to send it: where its key is, whether it is safe to retry, and whether it
+//! blocks. It covers the commands for which a caller cannot be expected to know.
 
 use std::time::Duration;
 
@@ -7,21 +8,23 @@ use crate::Effect;
 /// The timeout of a command that waits without a limit. It can still be added to any clock.
 pub const FOREVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
-/// How to send a command. The default is for any other than scripts, messages, reads of streams and commands that block.
+/// How to send a command. All commands except scripts, publish/subscribe, stream reads and blocking commands get the
+/// default.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Usage {
     /// The position of the first key.
     pub key: Option<usize>,
     /// What happens if it is sent twice.
     pub effect: Option<Effect>,
-    /// For how long a node may hold it, and with it the connection. At most [`FOREVER`].
+    /// How long the command may block, and its connection with it. At most [`FOREVER`].
     pub blocks: Option<Duration>,
     /// Whether it changes subscriptions, after which the replies on a connection no longer match its commands.
     pub subscribes: bool,
 }
 
 impl Usage {
-    /// That of a command, which may stand behind `ONCE`. What is malformed does not block, since the node refuses it.
+    /// Analyzes a command, which may be prefixed with `ONCE`. A malformed command counts as not blocking, since the
+    /// node refuses it.
     #[must_use]
     pub fn of(words: &[impl AsRef<[u8]>]) -> Self {
         let word = |at: usize| words.get(at).map_or(&[][..], AsRef::as_ref);
@@ -59,7 +62,7 @@ impl Usage {
                 (Some(first + 1), once, None)
             } else if is_any(&["xread", "xreadgroup"]) {
                 let (mut at, mut blocks) = (first + 1, None);
-                // The values of options are passed over: a group may be named "streams".
+                // Skip the options' values: a group may be named "streams".
                 while at < words.len() && !is(at, "streams") {
                     if is(at, "block") {
                         blocks = time(at + 1, 1000.0);
@@ -90,7 +93,8 @@ impl Usage {
     }
 }
 
-/// Zero means no limit, and a node takes what is less than a millisecond below it for zero.
+/// Converts a blocking timeout. Zero means no limit, and a node rounds a negative value within a millisecond of zero to
+/// zero.
 fn timeout(seconds: f64) -> Option<Duration> {
     let time = Duration::try_from_secs_f64(seconds)
         .ok()

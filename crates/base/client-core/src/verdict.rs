@@ -1,4 +1,4 @@
-//! What a reply means for its command.
+//! Classifies a reply: the command ran, was refused, should be redirected or retried, or has an unknown outcome.
 
 use crate::error::{Reason, ServerError};
 use crate::resp::Reply;

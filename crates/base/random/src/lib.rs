@@ -1,9 +1,10 @@
-//! Pseudo-random numbers that a seed decides: the same ones for ever.
+//! Seeded pseudo-random numbers and simple hashes. The output for a given seed never changes, so that simulations can
+//! be replayed.
 
 /// What SplitMix64 adds to its state for each number.
 const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// Spreads a word over all bits of another one: the finalizer of SplitMix64.
+/// Scrambles a word so that every input bit affects all output bits: the finalizer of SplitMix64.
 #[must_use]
 pub fn scatter(word: u64) -> u64 {
     let mut z = word;
@@ -32,7 +33,7 @@ pub fn hash_bytes(bytes: &[u8]) -> u64 {
     mix(hash, u64::from_le_bytes(last))
 }
 
-/// SplitMix64, for one stream of numbers: tiny, fast, and not for secrets.
+/// The SplitMix64 generator: tiny, fast, and not cryptographically secure.
 #[derive(Clone, Debug)]
 pub struct SplitMix64(u64);
 
@@ -54,7 +55,7 @@ impl SplitMix64 {
         if end == 0 { 0 } else { self.next_u64() % end }
     }
 
-    /// As [`SplitMix64::below`], without a division: for load, which draws one for each command.
+    /// Like [`SplitMix64::below`], but without a division. For load generators, which draw a number for every command.
     pub fn scaled(&mut self, end: u64) -> u64 {
         ((u128::from(self.next_u64()) * u128::from(end)) >> 64) as u64
     }
@@ -73,8 +74,8 @@ impl SplitMix64 {
     }
 }
 
-/// SplitMix64 for many streams: seeds that are close to each other, or drawn from another stream, give streams that have
-/// nothing in common.
+/// A generator for many independent streams. It hashes its seed, so that adjacent seeds, or seeds drawn from another
+/// stream, give unrelated streams.
 #[derive(Clone, Debug)]
 pub struct Rng(SplitMix64);
 
@@ -86,7 +87,7 @@ impl Rng {
         Self(SplitMix64(state.wrapping_add(STEP)))
     }
 
-    /// A stream of its own, so that what one part draws does not move what another one gets.
+    /// Splits off an independent stream, so that one component's draws do not affect another's.
     #[must_use]
     pub fn fork(&mut self) -> Rng {
         Rng::new(self.next_u64())
@@ -140,7 +141,7 @@ impl Rng {
 mod tests {
     use super::*;
 
-    /// Seeds that are written down in tests and reports stand for these numbers.
+    /// Seeds recorded in tests and bug reports depend on these exact numbers.
     #[test]
     fn numbers_never_change() {
         let mut one = SplitMix64::new(1_234_567);

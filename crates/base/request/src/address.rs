@@ -1,4 +1,4 @@
-//! Where a request goes.
+//! Addresses: the positions by which requests are routed to shards.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,17 +8,17 @@ use bytes::Bytes;
 use crate::key_space::KeySpace;
 use crate::slots::slot_of;
 
-/// A position in a key space: where a key lies, or where a [`Span`](crate::Span) begins or ends.
+/// A position in a key space: that of a key, or a boundary of a [`Span`](crate::Span).
 ///
-/// It is one of Redis's slots, the slot of a [`Unsplittable`](crate::Unsplittable) key space, or lies in an ordered [`KeySpace`]. All
-/// addresses are in that order. Code that routes, splits and places shards only compares them.
+/// It is a Redis hash slot, the slot of an [`Unsplittable`](crate::Unsplittable) key space, or a position in an ordered
+/// [`KeySpace`], and addresses sort in that order. Code that routes, splits and places shards only compares them.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address {
     slot: u16,
     ordered: Option<Arc<Ordered>>,
 }
 
-/// The slot of every address in an ordered key space. So a span there has no slots.
+/// The slot of every address in an ordered key space, so that a span there contains no slots.
 const NO_SLOT: u16 = u16::MAX;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -65,13 +65,13 @@ impl Address {
         }
     }
 
-    /// The address of a key. The key is copied, because a border outlives the message that it came in.
+    /// The address of a key. The key is copied, because a shard boundary outlives the message that it came in.
     #[must_use]
     pub fn from_key(space: KeySpace, key: &[u8]) -> Self {
         Self::ordered(space, Point::Key(Bytes::copy_from_slice(key)))
     }
 
-    /// The address behind all keys.
+    /// The address after all keys of a key space.
     #[must_use]
     pub fn end_of(space: KeySpace) -> Self {
         Self::ordered(space, Point::End)

@@ -1,4 +1,4 @@
-//! The key spaces whose keys are in order.
+//! The two ordered key spaces, which are sharded by key range rather than by hash slot.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,9 +6,9 @@ use std::str::FromStr;
 /// An ordered key space. Its shards are ranges of keys, and it shares no key with the other one or with Redis's slots.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum KeySpace {
-    /// Pairs without versions.
+    /// Plain key-value pairs, as in TiKV's raw API.
     Raw,
-    /// Versions and locks of transactions.
+    /// Transactional keys with MVCC, as in TiKV's transactional API.
     Txn,
 }
 
@@ -16,7 +16,7 @@ impl KeySpace {
     /// Both, in order.
     pub const ALL: [Self; 2] = [Self::Raw, Self::Txn];
 
-    /// What operators and clients call it.
+    /// The name that operators and clients use.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

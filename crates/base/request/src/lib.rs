@@ -1,6 +1,5 @@
-//! What a request names so that it reaches its shard and runs there once: the [`Address`] of its key, which lies in the
-//! shard's [`Span`], and the session and number of its write. Shards, clients and nodes that forward for clients
-//! have to agree on it.
+//! What shards, clients and forwarding nodes must agree on so that a request reaches its shard and runs exactly once:
+//! the [`Address`] of its key, the [`Span`] of a shard, and the session and sequence number of a write.
 //!
 //! ```
 //! use quorate_request::{Sessions, session_id, slot_of};

@@ -1,15 +1,15 @@
-//! The numbers of one session's writes.
+//! The sequence numbers of one session's writes.
 
 use std::collections::VecDeque;
 
-/// Which number the next write of a session has, and from which on its answers are still wanted (S3): a shard drops those
-/// below.
+/// Tracks a session's next sequence number, and the lowest one whose answer is still needed. Each write reports the
+/// latter, and the shard drops the answers below it (S3).
 #[derive(Clone, Debug, Default)]
 pub struct Numbers {
     last: u64,
-    /// Rising.
+    /// The writes in flight, in ascending order.
     under_way: VecDeque<u64>,
-    /// The lowest write of unknown outcome: its answer stays wanted, so that it can be settled.
+    /// The lowest write with an unknown outcome. Its answer stays needed, so that it can be settled.
     unsettled: Option<u64>,
 }
 
@@ -21,7 +21,7 @@ impl Numbers {
         self.last
     }
 
-    /// The lowest number that is still wanted, for an attempt at write `seq`.
+    /// The lowest number whose answer is still needed, to be sent with write `seq`.
     #[must_use]
     pub fn lowest(&self, seq: u64) -> u64 {
         self.lowest_wanted().map_or(seq, |lowest| lowest.min(seq))
@@ -34,7 +34,7 @@ impl Numbers {
         }
     }
 
-    /// The same for all writes so far.
+    /// Ends all writes so far.
     pub fn end_all(&mut self) {
         self.under_way.clear();
     }

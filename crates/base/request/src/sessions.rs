@@ -1,19 +1,21 @@
-//! The sessions under which one process sends its writes, so that each runs once however often it is sent (rules S).
+//! The sender's side of exactly-once writes (rules S): a pool of sessions, from which each write gets an id and a
+//! sequence number.
 //!
-//! A shard keeps the answers of a session from the oldest write under way on, and writes their list anew with each of them.
-//! So a session is given few writes at a time, and the next one is used meanwhile: in turn, since the one that was left
-//! longest ago is the likeliest to have ended its own. Writes that are sent one after the other use one session.
+//! A shard keeps a session's answers from its oldest write in flight on, and rewrites their list with every write. To
+//! keep that list short, each session gets only a few concurrent writes, and then the next session is used. The
+//! rotation is round-robin, since the session that was left longest ago is the most likely to have finished its writes.
+//! Sequential writes all use one session.
 
 use std::collections::BTreeMap;
 
 use crate::{HELD_MAX, Numbers};
 
-/// From the oldest write under way on, a session is given so many numbers.
+/// A session normally gets at most this many numbers, counted from its oldest write in flight.
 const SPAN: u64 = 16;
-/// When all sessions have that many, they are given more, but never so many that a shard would drop an answer that is still
-/// wanted.
+/// The hard limit when all sessions are that busy. It is low enough that a shard never drops an answer that is still
+/// needed.
 const SPAN_MAX: u64 = HELD_MAX as u64 / 4;
-/// If the next few in turn are busy, so are probably all.
+/// How many sessions are tried. If these are all busy, the others probably are too.
 const LOOKED_AT: usize = 8;
 
 const RANDOM_BITS: u32 = 80;
@@ -33,8 +35,8 @@ pub fn opened_ms(session: u128) -> u64 {
 /// Only a time thousands of years ahead has this bit.
 const RAW: u128 = 1 << 126;
 
-/// The id by which a client names a session for writes of raw keys. A question about a write has only that id and a key, so
-/// the id must tell the key space.
+/// The id under which a client uses a session for raw keys. A status query has only this id and a key, so the id must
+/// tell the key space.
 #[must_use]
 pub fn raw_session(session: u128) -> u128 {
     session | RAW
@@ -61,21 +63,22 @@ struct Own<P> {
     place: P,
     opened_ms: u64,
     numbers: Numbers,
-    /// It is given no more writes.
+    /// The session gets no more writes.
     is_closed: bool,
 }
 
-/// A place's sessions that are given writes.
+/// The open sessions of one place, used round-robin.
 #[derive(Debug, Default)]
 struct Turn {
     sessions: Vec<u128>,
-    /// The one that is given the next write.
+    /// The index of the session that gets the next write.
     at: usize,
 }
 
-/// A process's sessions. `P` says what each is for: a node has some for each shard, a client uses all for everything.
+/// A process's pool of sessions. `P`, the *place*, says what a session is used for: a node has separate sessions for
+/// each shard, and a client uses `()`.
 ///
-/// Invariant: a session has its turn at its place, or is closed and has writes under way.
+/// Invariant: every session is either in its place's rotation, or closed with writes still in flight.
 #[derive(Debug)]
 pub struct Sessions<P> {
     in_turn_max: usize,
@@ -84,7 +87,8 @@ pub struct Sessions<P> {
 }
 
 impl<P: Copy + Ord> Sessions<P> {
-    /// None yet. At each place up to `in_turn_max` are used side by side before they are given more writes.
+    /// Creates an empty pool. Up to `open_max` sessions are opened for each place before any gets more than the usual
+    /// number of writes.
     #[must_use]
     pub fn new(in_turn_max: usize) -> Self {
         Self {
@@ -94,7 +98,7 @@ impl<P: Copy + Ord> Sessions<P> {
         }
     }
 
-    /// An identity for a write, if a session has room for it. Sessions that are `reopen_ms` old are given no more writes.
+    /// An identity for a write, if a session has capacity for it. Sessions that are `reopen_ms` old get no more writes.
     pub fn assign(&mut self, place: P, now_ms: u64, reopen_ms: u64) -> Option<Identity> {
         while let Some(session) = self.turns.get(&place)?.current()
             && self
@@ -119,14 +123,14 @@ impl<P: Copy + Ord> Sessions<P> {
         None
     }
 
-    /// Whether another session may be opened when none has room.
+    /// Whether another session may be opened when all are busy.
     #[must_use]
     pub fn may_open(&self, place: P) -> bool {
         let turn = self.turns.get(&place);
         turn.is_none_or(|turn| turn.sessions.len() < self.in_turn_max)
     }
 
-    /// As [`Sessions::assign`], when no session has room: the one with the fewest writes is given another one.
+    /// Like [`Sessions::assign`], for when all sessions are busy: the least busy one gets the write anyway.
     pub fn assign_more(&mut self, place: P, now_ms: u64, reopen_ms: u64) -> Option<Identity> {
         let young = |session: &&u128| {
             let own = self.all.get(*session);
@@ -140,7 +144,7 @@ impl<P: Copy + Ord> Sessions<P> {
         Some(Identity { session, seq })
     }
 
-    /// A session is given writes from now on.
+    /// Adds a newly opened session to the pool.
     pub fn open(&mut self, place: P, session: u128, now_ms: u64) {
         let own = Own {
             place,
@@ -154,7 +158,7 @@ impl<P: Copy + Ord> Sessions<P> {
         }
     }
 
-    /// The lowest number of the session that is still wanted, for an attempt at a write of it.
+    /// The lowest sequence number whose answer is still needed, to be sent with `write`.
     #[must_use]
     pub fn lowest(&self, write: Identity) -> u64 {
         let own = self.all.get(&write.session);
@@ -169,8 +173,8 @@ impl<P: Copy + Ord> Sessions<P> {
         }
     }
 
-    /// It ended, and nobody knows how: its session is given no more writes, so that no acknowledgement can free the
-    /// answer before somebody asks for it.
+    /// Ends a write whose outcome is unknown. Its session is closed, so that no later write can acknowledge the answer
+    /// before somebody asks for it.
     pub fn end_unsettled(&mut self, write: Identity) {
         if let Some(own) = self.all.get_mut(&write.session) {
             own.numbers.end_unsettled(write.seq);
@@ -178,13 +182,13 @@ impl<P: Copy + Ord> Sessions<P> {
         }
     }
 
-    /// A shard does not know the session, or takes it for one from the future: it is given no more writes.
+    /// Ends a write and closes its session, which a shard has refused as forgotten or as opened in the future.
     pub fn refuse(&mut self, write: Identity) {
         self.close(write.session);
         self.end(write);
     }
 
-    /// How many sessions are given writes, or have some under way.
+    /// The number of sessions that are open or have writes in flight.
     #[must_use]
     pub fn len(&self) -> usize {
         self.all.len()

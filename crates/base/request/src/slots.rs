@@ -1,13 +1,13 @@
-//! The slots of Redis Cluster.
+//! The hash slots of Redis Cluster.
 
-/// Slots of a hash keyspace.
+/// The number of hash slots.
 pub const SLOTS: u16 = 16384;
 
-/// The slot whose shard has the databases from 1 on. A split gives slots away from the upper end, so it never moves them.
+/// The slot whose shard stores the databases 1 to 15. A split gives away the upper slots, so it never moves them.
 pub const DATABASES_SLOT: u16 = 0;
 
-/// CRC-16/XMODEM: polynomial 0x1021, most significant bit first, no inversion. Table `n` has the sum of a byte that `n`
-/// zeros follow, so that eight bytes are taken in one step.
+/// Tables for CRC-16/XMODEM (polynomial 0x1021, most significant bit first, no inversion), for slicing-by-8. Table `n`
+/// has the checksum of a byte followed by `n` zeros.
 static CRC16: [[u16; 256]; 8] = {
     let mut tables = [[0; 256]; 8];
     let mut byte = 0;
@@ -46,7 +46,7 @@ fn add_byte(crc: u16, byte: &u8) -> u16 {
     (crc << 8) ^ CRC16[0][usize::from((crc >> 8) as u8 ^ byte)]
 }
 
-/// What lies between the first `{` and the first `}` behind it, unless that is empty; else the whole key.
+/// The hash tag: the bytes between the first `{` and the next `}`. If there is none or it is empty, the whole key.
 fn hashed_part(key: &[u8]) -> &[u8] {
     let Some(open) = first_brace(key) else {
         return key;
@@ -58,7 +58,7 @@ fn hashed_part(key: &[u8]) -> &[u8] {
     }
 }
 
-/// Most keys have none, so eight bytes are ruled out in one step.
+/// Finds the first `{`. Most keys have none, so eight bytes are tested at a time.
 fn first_brace(key: &[u8]) -> Option<usize> {
     const ONES: u64 = u64::MAX / 0xff;
     let has_none = |word: &&[u8; 8]| {

@@ -1,4 +1,4 @@
-//! The part of a key space that a shard holds.
+//! Spans: the range of slots or of ordered keys that a shard holds.
 
 use std::fmt;
 use std::ops::Range;
@@ -46,7 +46,7 @@ impl Span {
         &self.start
     }
 
-    /// The address behind the last: the start of the next span, or the end of the key space.
+    /// The exclusive end: the start of the next span, or the end of the key space.
     #[inline]
     #[must_use]
     pub fn end(&self) -> &Address {
@@ -69,7 +69,7 @@ impl Span {
                 .covers(self)
     }
 
-    /// Whether the address lies in it.
+    /// Whether the span contains the address.
     #[inline]
     #[must_use]
     pub fn contains(&self, address: &Address) -> bool {
@@ -128,7 +128,7 @@ impl Span {
         Self::between(&self.start, end)
     }
 
-    /// Its parts that lie in none of `taken`, in order. Those may come in any order, and may overlap.
+    /// The parts of the span that none of `taken` covers, in order. `taken` may be unsorted and may overlap.
     #[must_use]
     pub fn gaps<'a>(&self, taken: impl IntoIterator<Item = &'a Self>) -> Vec<Self> {
         let takes_some = |span: &&Self| !span.is_empty() && span.overlaps(self);
@@ -196,20 +196,21 @@ impl Span {
         self.start.key().map_or(&[], |key| key)
     }
 
-    /// The least key behind it; empty at the end of the key space.
+    /// The exclusive end key; empty at the end of the key space.
     #[must_use]
     pub fn end_key(&self) -> &[u8] {
         self.end.key().map_or(&[], |key| key)
     }
 
-    /// Whether this key of its ordered key space lies in it.
+    /// Whether the span contains this key of its ordered key space.
     #[must_use]
     pub fn contains_key(&self, key: &[u8]) -> bool {
         self.start.key().is_some_and(|start| **start <= *key) && self.end.key().is_none_or(|end| *key < **end)
     }
 }
 
-/// For code that is about slots as such: Redis's rows and replies, stored formats, and the router's table.
+/// Methods for code that deals with slots specifically: Redis's rows and replies, stored formats, and the routing
+/// table.
 impl Span {
     /// The whole key space of slots.
     pub const ALL_SLOTS: Self = Self::from_slots(0..SLOTS);
@@ -224,14 +225,14 @@ impl Span {
         }
     }
 
-    /// The key space of one shard that it is.
+    /// The unsplittable key space that this span is, if any.
     #[inline]
     #[must_use]
     pub fn as_unsplittable(&self) -> Option<Unsplittable> {
         Unsplittable::at(self.first_slot())
     }
 
-    /// The database whose own shard has it.
+    /// The database, if this is the span of a dedicated shard.
     #[inline]
     #[must_use]
     pub fn database(&self) -> Option<u8> {

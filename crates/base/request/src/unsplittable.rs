@@ -1,4 +1,5 @@
-//! Key spaces that are one shard.
+//! Unsplittable key spaces, which always consist of one shard: that of the cross-shard transaction coordinator, and
+//! those of databases with a dedicated shard.
 
 use std::fmt;
 
@@ -12,11 +13,11 @@ pub const DATABASES: u8 = 16;
 /// The slot of [`Unsplittable::Coordinator`].
 pub const COORDINATOR_SLOT: u16 = 0x8000;
 
-/// A key space that is one shard. It is a single slot above those that keys hash to. So it never splits, and whatever goes
-/// by slots works in it.
+/// A key space that is always one shard. It is modelled as a single slot above the hash slots, so it never splits, and
+/// all code that works with slots works for it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Unsplittable {
-    /// The decisions of transactions over shards.
+    /// The commit decisions of cross-shard transactions.
     Coordinator,
     /// One of the databases 1 to 15.
     Database(u8),
@@ -28,7 +29,7 @@ impl Unsplittable {
         (COORDINATOR_SLOT..).map_while(Self::at)
     }
 
-    /// The one that has this slot.
+    /// The key space that has this slot.
     #[inline]
     #[must_use]
     pub fn at(slot: u16) -> Option<Self> {
@@ -90,13 +91,13 @@ impl UnsplittableSet {
     /// The empty set.
     pub const NONE: Self = Self(0);
 
-    /// The set with one more.
+    /// The set with this key space added.
     #[must_use]
     pub fn with(self, whole: Unsplittable) -> Self {
         Self(self.0 | Self::bit(whole))
     }
 
-    /// Whether this is one of them.
+    /// Whether the set contains this key space.
     #[must_use]
     pub fn contains(self, whole: Unsplittable) -> bool {
         self.0 & Self::bit(whole) != 0
@@ -112,12 +113,12 @@ impl UnsplittableSet {
     }
 }
 
-/// A key space that a cluster does not begin with.
+/// A key space that is created on first use, rather than at bootstrap.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum OnDemand {
-    /// It stays one shard.
+    /// A key space that stays one shard.
     Unsplittable(Unsplittable),
-    /// It splits into ranges of keys.
+    /// A key space that splits into key ranges.
     Ordered(KeySpace),
 }
 
@@ -129,7 +130,7 @@ impl OnDemand {
             .chain(KeySpace::ALL.map(Self::Ordered))
     }
 
-    /// The one in which a span begins; `None` for hash slots.
+    /// The key space in which a span begins; `None` for hash slots.
     #[must_use]
     pub fn of(span: &Span) -> Option<Self> {
         span.key_space()

@@ -1,3 +1,5 @@
+//! Tests of shared, slow and cached lookups, with a mock in place of the system's resolver.
+
 use std::sync::RwLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Sender, channel};

@@ -1,4 +1,4 @@
-//! What a client trusts and shows.
+//! A client's TLS configuration, and explanations of TLS errors for users.
 
 use std::io;
 use std::path::PathBuf;
@@ -24,10 +24,10 @@ pub struct ClientFiles {
 }
 
 impl ClientFiles {
-    /// Reads them.
+    /// Reads the files and builds the configuration.
     ///
     /// # Errors
-    /// Names the file that cannot be used.
+    /// If a file cannot be used. The error names it.
     pub fn load(&self) -> io::Result<Arc<ClientConfig>> {
         let trusted: Arc<dyn ServerCertVerifier> = match &self.authority {
             Some(path) => Arc::new(Given {
@@ -74,8 +74,8 @@ pub(crate) fn verifier(roots: RootCertStore) -> io::Result<Arc<WebPkiServerVerif
         .map_err(io::Error::other)
 }
 
-/// Trusts what the given authorities have signed, and a server that shows one of them as its own certificate, as servers
-/// do whose certificate comes from `openssl req -x509`.
+/// A verifier that trusts certificates signed by the given authorities. It also accepts an authority's own certificate
+/// as the server's, as with a self-signed one from `openssl req -x509`.
 #[derive(Debug)]
 struct Given {
     signed: Arc<WebPkiServerVerifier>,
@@ -92,7 +92,8 @@ impl ServerCertVerifier for Given {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         match self.signed.verify_server_cert(own, chain, name, ocsp, now) {
-            // Its dates were checked before that. Its names do not matter: its key could sign any others.
+            // The validity dates were checked before this error. The names do not matter: this key could sign any other
+            // certificate.
             Err(error)
                 if matches!(files::reason(&error), Some(webpki::Error::CaUsedAsEndEntity))
                     && self.authorities.iter().any(|given| given[..] == own[..]) =>
@@ -135,7 +136,7 @@ pub fn server_name(address: &str) -> io::Result<ServerName<'static>> {
     ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(io::Error::other)
 }
 
-/// Puts an error of TLS into words that say what to look at. Other errors stay as they are.
+/// Rewrites a TLS error as a message that says what to check. Other errors are unchanged.
 #[must_use]
 pub fn explain(error: io::Error) -> io::Error {
     use {AlertDescription as Alert, CertificateError as Wrong};

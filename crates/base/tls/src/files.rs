@@ -1,4 +1,4 @@
-//! Certificates, keys and secrets in files. Errors name the file, and never quote it.
+//! Reads certificates, keys and secrets from files. Errors name the file, and never quote its contents.
 
 use std::fmt::Display;
 use std::fs::File;
@@ -12,7 +12,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 const BYTES_MAX: u64 = 4 << 20;
 
-/// Kubernetes mounts secrets read-only and as root's, so no command in the container can mend them.
+/// Kubernetes mounts secrets read-only and owned by root, so no command in the container can fix their permissions.
 const IN_KUBERNETES: &str = "in Kubernetes, give the volume `defaultMode: 0440` and the pod `fsGroup: 10001`";
 
 pub(crate) const VERSION_1: &str =
@@ -46,7 +46,7 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
 /// packages and Kubernetes hand a key to a service.
 ///
 /// # Errors
-/// With the command that mends it.
+/// If the permissions are too wide. The error includes the command that fixes them.
 pub fn check_private(path: &Path) -> io::Result<()> {
     let about = path.metadata().map_err(|error| wrong(path, error))?;
     let is_own = about.uid() == rustix::process::geteuid().as_raw();
@@ -67,10 +67,10 @@ pub fn check_private(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The text of a [private](check_private) file, without the line ends at its end.
+/// The text of a [private](check_private) file, without trailing line breaks.
 ///
 /// # Errors
-/// Also if it is empty, or no text.
+/// If the file is unreadable, not private, empty, or not UTF-8.
 pub fn read_secret(path: &Path) -> io::Result<String> {
     check_private(path)?;
     let text = String::from_utf8(read(path)?).map_err(|_| wrong(path, "it is not text in UTF-8"))?;
@@ -80,7 +80,7 @@ pub fn read_secret(path: &Path) -> io::Result<String> {
     }
 }
 
-/// At least one.
+/// The certificates in a PEM file. Fails if there is none.
 pub(crate) fn certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(path)?).collect();
     let all = all.ok().filter(|all| !all.is_empty());

@@ -1,12 +1,12 @@
-//! TLS for nodes and clients, by `rustls`.
+//! TLS for nodes and clients, built on `rustls`.
 //!
 //! | module | subject |
 //! | --- | --- |
-//! | `stream` | a socket that never blocks, and may be encrypted |
-//! | `files` | certificates, keys and secrets in files |
-//! | `client` | what a client trusts and shows |
-//! | `node` | what a node trusts and shows, to clients and to other nodes |
-//! | `make` | new authorities, certificates and secrets |
+//! | `stream` | a non-blocking socket with optional TLS |
+//! | `files` | reading certificates, keys and secrets |
+//! | `client` | a client's TLS configuration |
+//! | `node` | a node's TLS configuration, for clients and for other nodes |
+//! | `make` | generating certificate authorities, certificates and secrets |
 //!
 //! The last two need the feature `node`.
 
@@ -25,17 +25,17 @@ pub use files::{check_private, read_secret};
 pub use rustls;
 pub use stream::{Acceptor, HANDSHAKE, Stream};
 
-/// The name that the certificates of nodes have, and those of clients do not.
+/// The DNS name in every node's certificate. Client certificates lack it, so a client cannot pose as a node.
 pub const NODE_NAME: &str = "node.quorate";
 
-/// How a node speaks to the others.
+/// A node's configuration for mutual TLS with other nodes.
 #[derive(Clone, Debug)]
 pub struct PeerTls {
-    /// For connections that it accepts.
+    /// For accepted connections.
     pub server: Arc<rustls::ServerConfig>,
-    /// For those that it dials.
+    /// For dialed connections.
     pub client: Arc<rustls::ClientConfig>,
-    /// It also speaks to nodes that do not encrypt yet.
+    /// Whether plaintext peers are allowed too, while a cluster is switching to TLS.
     pub allows_plain: bool,
 }
 
@@ -50,7 +50,8 @@ impl PeerTls {
     }
 }
 
-/// Named in each configuration, because a program that embeds the client may have another default.
+/// The crypto provider. Every configuration names it explicitly, because a program that embeds the client may have
+/// another default.
 #[allow(
     deprecated,
     reason = "ring has no post-quantum key exchange; see docs/adr/0010-users.md"

@@ -1,4 +1,4 @@
-//! Makes authorities, certificates and secrets.
+//! Generates certificate authorities, certificates and cluster secrets.
 
 use std::io;
 use std::path::Path;
@@ -15,7 +15,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use crate::NODE_NAME;
 use crate::files::{self, wrong};
 
-/// A certificate is valid from so long before it was made, for machines whose clocks are behind.
+/// Certificates are backdated by this much, for machines whose clocks are behind.
 const BACKDATED: Duration = Duration::from_secs(86_400);
 
 /// A certificate and its key, in PEM.
@@ -141,13 +141,14 @@ fn params(name: &str, hosts: Vec<String>, lifetime: Duration) -> io::Result<Cert
     Ok(params)
 }
 
-/// The certificate that all nodes with a secret derive from it. It is its own authority, and valid by any clock.
+/// Derives a self-signed certificate and its key from a cluster secret. All nodes with that secret get the same one,
+/// and it is valid at any date.
 ///
 /// Nodes of different versions must derive the same key and name.
 pub(crate) fn from_secret(
     secret: &str,
 ) -> Result<(CertificateDer<'static>, PrivateKeyDer<'static>), rcgen::Error> {
-    /// What stands before the 32 bytes of an Ed25519 key in PKCS #8.
+    /// The PKCS #8 header that precedes the 32 bytes of an Ed25519 key.
     const ED25519: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
     let seed = hmac::sign(
         &hmac::Key::new(hmac::HMAC_SHA256, b"quorate peers"),

@@ -1,4 +1,5 @@
-//! What a node trusts and shows, to clients and to other nodes.
+//! A node's TLS configuration, for clients and for other nodes. Nodes authenticate each other with certificates from a
+//! common authority, or with one derived from a shared secret.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,28 +17,30 @@ use rustls::{
 use crate::files::{self, wrong};
 use crate::{NODE_NAME, PeerTls, make, provider};
 
-/// Whoever reaches a peer port gets a certificate from which the secret could be guessed at leisure.
+/// Anyone who reaches a peer port gets a certificate that allows offline guessing of the secret, so the secret must be
+/// long.
 const SECRET_BYTES_MIN: usize = 32;
 
-/// The files of a node.
+/// A node's TLS files.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NodeFiles {
-    /// Its certificate and its key.
+    /// The node's certificate and key.
     pub identity: Option<(PathBuf, PathBuf)>,
     /// The authorities of the nodes' certificates.
     pub authority: Option<PathBuf>,
-    /// The authorities of which clients must show a certificate.
+    /// The authorities for client certificates. If set, clients must present one.
     pub client_authority: Option<PathBuf>,
-    /// The cluster's secrets, one in each line: the first is shown, and all are trusted. They come before `authority`.
+    /// The cluster's secrets, one per line. The first is used for this node's certificate, and all are trusted, which
+    /// allows rotation. Takes precedence over `authority`.
     pub secret: Option<PathBuf>,
     /// See [`PeerTls::allows_plain`].
     pub allows_plain_peers: bool,
 }
 
-/// What the files say.
+/// The configuration loaded from [`NodeFiles`].
 #[derive(Clone, Debug, Default)]
 pub struct NodeTls {
-    /// For the clients' and the HTTP port.
+    /// For the client port and the HTTP port.
     pub clients: Option<Arc<ServerConfig>>,
     /// For other nodes.
     pub peers: Option<PeerTls>,
@@ -46,7 +49,7 @@ pub struct NodeTls {
 }
 
 impl NodeFiles {
-    /// Differs when the content of a file does.
+    /// A hash of the files' contents, to detect changes.
     #[must_use]
     pub fn fingerprint(&self) -> Vec<u8> {
         let identity = self
@@ -64,10 +67,10 @@ impl NodeFiles {
         digest.finish().as_ref().to_vec()
     }
 
-    /// Reads them.
+    /// Reads the files and builds the configuration.
     ///
     /// # Errors
-    /// Names the file that cannot be used.
+    /// If a file cannot be used. The error names it.
     pub fn load(&self) -> io::Result<NodeTls> {
         let mut tls = NodeTls::default();
         if let Some(path) = &self.secret {
@@ -87,7 +90,7 @@ impl NodeFiles {
         tls.clients = Some(config.map_err(|error| files::mismatch(path, key_path, &error))?);
         if let (None, Some(authority)) = (&tls.peers, &self.authority) {
             let roots = files::authorities(authority)?;
-            // At a time at which it is valid: a wrong clock must not keep a node from starting.
+            // Also try a time at which the certificate is valid: a wrong clock must not keep a node from starting.
             let begin = std::time::Duration::from_secs(begins_s);
             let as_client = NodesOnly(verifier(roots.clone())?);
             let as_server = crate::client::verifier(roots.clone())?;
@@ -161,7 +164,7 @@ impl NodeFiles {
     }
 }
 
-/// The common name in the certificate that a client has shown, if it has just one.
+/// The common name in the client's certificate, if it has exactly one.
 #[must_use]
 pub fn client_name(connection: &rustls::ServerConnection) -> Option<String> {
     let (_, parsed) = x509_parser::parse_x509_certificate(connection.peer_certificates()?.first()?).ok()?;
@@ -198,13 +201,13 @@ fn server(
     let mut config = builder
         .with_client_cert_verifier(clients)
         .with_single_cert(chain, key)?;
-    // A session that is resumed would outlast its certificate.
+    // No session resumption: a resumed session could outlast its certificate.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(Arc::new(config))
 }
 
-/// Takes only certificates with [`NODE_NAME`], since clients may have theirs from the same authority.
+/// Accepts only certificates for [`NODE_NAME`], since clients may have theirs from the same authority.
 #[derive(Debug)]
 struct NodesOnly(Arc<dyn ClientCertVerifier>);
 

@@ -1,4 +1,5 @@
-//! A socket that never blocks, and may be encrypted.
+//! A non-blocking socket with optional TLS. An accepted connection's first byte decides whether it is encrypted, so one
+//! port can serve both kinds.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::sync::Arc;
@@ -7,23 +8,23 @@ use rustls::{ClientConnection, Connection, ServerConfig, ServerConnection};
 
 use crate::explain;
 
-/// The first byte of a handshake. Neither a command, nor a request of HTTP, nor a node's greeting begins with it.
+/// The first byte of a TLS handshake. No RESP command, HTTP request or peer handshake begins with it.
 pub const HANDSHAKE: u8 = 0x16;
 
 /// How a port treats new connections.
 #[derive(Clone, Debug)]
 pub struct Acceptor {
-    /// For those that begin a handshake.
+    /// The configuration for connections that begin a TLS handshake.
     pub config: Arc<ServerConfig>,
-    /// What the others are told before they are closed. `None`: they are served.
+    /// The reply to plaintext connections before they are closed. `None`: they are served.
     pub refusal: Option<&'static [u8]>,
 }
 
-/// A socket that behaves alike with and without TLS, as edge-triggered readiness needs it: a short read has taken all that
-/// there is, a short write is followed by an event, and what a write has taken is in the socket.
+/// A socket that behaves the same with and without TLS, as edge-triggered polling requires: a short read has drained
+/// the socket, a short write is followed by an event, and whatever a write accepted has reached the socket.
 ///
-/// The handshake happens within reads. After a short write, the caller must offer the rest again. When the socket
-/// becomes writable, it calls `flush`, which sends what the handshake had to hold back.
+/// Reads drive the handshake. After a short write, the caller must offer the rest again. When the socket becomes
+/// writable, the caller must call `flush`, which sends what the handshake had to hold back.
 #[derive(Debug)]
 pub struct Stream<S> {
     socket: S,
@@ -33,7 +34,7 @@ pub struct Stream<S> {
 #[derive(Debug)]
 enum State {
     Plain,
-    /// The first byte will tell.
+    /// Accepted, and waiting for the first byte.
     Undecided(Box<Acceptor>),
     Encrypted(Box<Encrypted>),
 }
@@ -41,8 +42,8 @@ enum State {
 #[derive(Debug)]
 struct Encrypted {
     tls: Connection,
-    /// The last byte of a write was encrypted but not reported as taken, because the socket has not taken all records
-    /// yet. So the caller still has something to write, and neither closes nor forgets the connection.
+    /// The last byte of a write was encrypted but not reported as written, because the socket has not taken all records
+    /// yet. So the caller still has something to write, and keeps the connection open.
     owes_byte: bool,
 }
 
@@ -59,7 +60,7 @@ impl<S: Read + Write> Stream<S> {
         Self { socket, state }
     }
 
-    /// The socket, for all but reading and writing.
+    /// The underlying socket, for anything except reading and writing.
     pub fn socket(&mut self) -> &mut S {
         &mut self.socket
     }
@@ -69,7 +70,7 @@ impl<S: Read + Write> Stream<S> {
         matches!(self.state, State::Encrypted(_))
     }
 
-    /// Whether the next read may have to work on a handshake, which takes far longer than others.
+    /// Whether the next read may do handshake work, which takes far longer than an ordinary read.
     pub fn may_shake_hands(&self) -> bool {
         matches!(self.state, State::Undecided(_)) || self.awaits_handshake()
     }
@@ -83,7 +84,7 @@ impl<S: Read + Write> Stream<S> {
         }
     }
 
-    /// Tells the other side that the end of the connection is meant, if the socket takes that at once.
+    /// Sends TLS's `close_notify`, if the socket takes it without blocking.
     pub fn say_goodbye(&mut self) {
         if let State::Encrypted(encrypted) = &mut self.state {
             encrypted.tls.send_close_notify();
@@ -101,8 +102,8 @@ impl<S: Read + Write> Stream<S> {
             self.state = State::Encrypted(Encrypted::new(tls));
             return self.read(buffer);
         }
-        // Also before a refusal: closing with unread input resets the connection. After an error, the next read finds
-        // the end.
+        // Read the rest even before a refusal: closing with unread input resets the connection. After an error, the
+        // next read finds the end.
         let more = self.socket.read(&mut buffer[1..]).unwrap_or(0);
         if let Some(refusal) = acceptor.refusal {
             let _ = self.socket.write(refusal);
@@ -168,7 +169,7 @@ impl Encrypted {
             match self.tls.reader().read(&mut buffer[filled..]) {
                 Ok(taken @ 1..) => filled += taken,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    // With nothing to return, only the socket can tell whether its end has come.
+                    // With nothing to return yet, read anyway: only the socket can report the end of the stream.
                     if source.is_drained && filled > 0 {
                         break;
                     }
@@ -179,12 +180,12 @@ impl Encrypted {
                         Err(error) => return Err(error),
                     }
                     let processed = self.tls.process_new_packets();
-                    // The next step of the handshake, or the alert that tells why it has failed.
+                    // Send the next step of the handshake, or the alert that says why it failed.
                     let sent = self.send(source.socket);
                     processed.map_err(|error| explain(io::Error::new(ErrorKind::InvalidData, error)))?;
                     sent?;
                 }
-                // The end, announced or not: commands and frames show where they end.
+                // End of stream. A missing `close_notify` is harmless, because commands and frames delimit themselves.
                 Ok(0) | Err(_) => break,
             }
         }
@@ -226,7 +227,7 @@ impl Encrypted {
     }
 }
 
-/// Notices a short read, which spares the system call that would find nothing.
+/// A reader that notes a short read, which saves the system call that would find nothing.
 struct Source<'a, S> {
     socket: &'a mut S,
     is_drained: bool,

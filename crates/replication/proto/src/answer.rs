@@ -1,4 +1,5 @@
-//! What commands and reads answer.
+//! The results of writes and reads, as a shard's leader returns them to the client's node. Session tables also store
+//! them, so that a retried write gets the same result.
 
 use bytes::Bytes;
 use quorate_raft::{Index, Term};
@@ -8,10 +9,10 @@ use crate::ordered::OrderedAnswer;
 use crate::{Reply, Rest, ScanPosition};
 
 wire! {
-    /// What a command answers.
+    /// The result of an [`Op`](crate::Op) or a [`Query`](crate::Query). Each of those documents which answers it has.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum Answer {
-        /// Done.
+        /// Success, without a value.
         Ok = 1,
         /// No such key, or a condition that failed.
         Nil = 2,
@@ -21,7 +22,7 @@ wire! {
         Bulk(Bytes) = 4,
         /// A page of a scan.
         Page {
-            /// Where to go on; `None` at the end of the asked range.
+            /// Where the scan continues; `None` at the end of the requested range.
             next: Option<ScanPosition>,
             /// The keys that matched.
             keys: Vec<Bytes>,
@@ -30,37 +31,38 @@ wire! {
         } = 5,
         /// The command was refused. Nothing was changed.
         Error(CommandError) = 6,
-        /// What Redis's commands reply.
+        /// The reply of one or more Redis commands, ready to be encoded as RESP.
         Reply(Reply) = 8,
         /// A part of a reply that is too long for one answer.
         Part {
             /// The next tokens of the reply.
             tokens: Reply,
-            /// How to ask for what follows; `None` behind the last part.
+            /// How to ask for the next part; `None` after the last.
             rest: Option<Rest>,
         } = 9,
-        /// Kept in place of an answer: the write was settled before it ran, so it never will.
+        /// Stored in a session table in place of an answer: the write was settled before it ran, so it never will run.
         NeverRuns = 7,
-        /// What a call on ordered keys answers.
+        /// The result of a request on ordered keys.
         Ordered(Box<OrderedAnswer>) = 48,
-        /// What a follower must apply before it serves a read.
+        /// The leader's answer to [`Query::ReadIndex`](crate::Query::ReadIndex).
         ReadIndex(ReadIndex) = 60,
     }
 
-    /// The state from which a leader would have answered a read.
+    /// A read index, for follower reads: the state from which the leader would have answered. A follower serves its
+    /// reads once it has applied this far (R4).
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct ReadIndex {
-        /// The last entry that it had applied.
+        /// The last entry that the leader had applied.
         pub index: Index,
         /// The term of that entry, and of the leader.
         pub term: Term,
-        /// Its wall clock.
+        /// The leader's wall clock, by which the follower checks expiry (R6).
         pub wall_ms: u64,
     }
 }
 
 impl Answer {
-    /// About the memory that its content takes.
+    /// The approximate memory used by its contents.
     #[must_use]
     #[inline]
     pub fn bytes(&self) -> usize {
@@ -81,14 +83,15 @@ impl Answer {
 
 wire! {
     listed:
-    /// Why a command was refused. It depends on replicated state alone, so every replica refuses it.
+    /// Why a command was refused. A refusal in a log entry depends on replicated state alone, so every replica reaches
+    /// the same one.
     #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
     #[non_exhaustive]
     pub enum CommandError {
         /// The stored value is not a 64-bit integer.
         #[error("ERR value is not an integer or out of range")]
         NotAnInteger = 1,
-        /// The sum leaves 64 bits.
+        /// The sum overflows 64 bits.
         #[error("ERR increment or decrement would overflow")]
         Overflow = 2,
         /// The stored value is not a float.
@@ -121,7 +124,7 @@ wire! {
         /// No change is asked for, or none is under way that could be aborted.
         #[error("ERR there is no membership change to make or to abort")]
         NoChange = 70,
-        /// A replica id that the shard had before (M3).
+        /// The shard has used this replica id before (M3).
         #[error("ERR replica ids are never used again")]
         ReplicaIdUsed = 71,
         /// The store that is to lead lags behind, or does not accept leadership now.
@@ -157,7 +160,7 @@ wire! {
         /// The store that is to be removed still holds replicas.
         #[error("BUSY the store still holds replicas; send the command again when they have been moved away")]
         HoldsReplicas = 104,
-        /// The controller's leader has not heard of all stores and shards for long enough.
+        /// The controller's leader is too new: it has not had heartbeats about all stores and shards for long enough.
         #[error(
             "BUSY the controller's leader has not heard of all shards and stores for long enough; send the command again"
         )]
@@ -177,7 +180,7 @@ wire! {
             "ERR a store has at most 16 labels, with names and values of 1 to 64 letters, digits and - _ . / :"
         )]
         WrongLabels = 106,
-        /// The command asks for nothing, or for too much.
+        /// An argument of a controller command is empty or too large.
         #[error("ERR the controller's command is out of range")]
         OutOfRange = 99,
         /// The group that is to join exists already.
@@ -186,7 +189,7 @@ wire! {
         /// The group does not exist.
         #[error("ERR there is no group with that id; `config` lists the groups")]
         UnknownGroup = 113,
-        /// No group is to join, or a group without stores.
+        /// The join names no group, or a group without stores.
         #[error("ERR a join needs at least one group, and each group at least one store")]
         JoinsNothing = 114,
         /// The store would be in two groups.
@@ -206,7 +209,7 @@ wire! {
         /// The shard does not exist.
         #[error("ERR there is no shard with that id; `config` lists the shards")]
         UnknownShard = 116,
-        /// The slot at which the shard is to be split is not inside it, behind the first one.
+        /// The split slot is outside the shard, or is its first slot.
         #[error(
             "ERR the shard cannot be split there; the slot must lie inside the shard and behind its first one"
         )]
@@ -223,16 +226,16 @@ wire! {
         /// The result would be longer than a value may be.
         #[error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")]
         TooLong = 5,
-        /// The store keeps as many views for backups as it may.
+        /// The store already keeps the maximum number of engine snapshots for backups.
         #[error("BUSY the node serves too many backups; one that was cut off counts for a minute")]
         TooManyViews = 8,
-        /// What a restore has sent is not a page of records.
+        /// A restore has sent malformed records.
         #[error("ERR the records are malformed")]
         BadRecords = 9,
-        /// A database that has keys was to get a shard of its own.
+        /// Only an empty database can get a dedicated shard.
         #[error("ERR the database has keys, and only an empty one can get a shard of its own")]
         DatabaseNotEmpty = 88,
-        /// A read has panicked (O4). Unlike the others this is never the answer of an entry.
+        /// A read has panicked (O4). Unlike the others, this is never the answer of a log entry.
         #[error("ERR internal error: the request has met a bug in the server, and has changed nothing")]
         Internal = 130,
     }

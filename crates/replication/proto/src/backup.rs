@@ -1,6 +1,9 @@
-//! Backups: what a shard is asked, and keys in a form that does not depend on how any shard stores them.
+//! Backups: the requests with which a backup tool reads a shard, and the logical encoding of keys, which does not
+//! depend on how shards store them.
 //!
-//! Files hold [`Moment`]s and [`Record`]s in these bytes for years. See `docs/internals/formats-backup.md` before changing them.
+//! A backup reads each shard page by page from a *view*, an engine snapshot that the shard's leader keeps for it.
+//! Backup files hold [`Moment`]s and [`Record`]s in this encoding for years, so read `docs/internals/formats-backup.md`
+//! before changing them.
 
 use bytes::Bytes;
 use quorate_raft::Index;
@@ -18,7 +21,7 @@ pub const BACKUP_MAGIC: &[u8; 12] = b"QUORATE-BAK\n";
 pub const PAGE_ROWS_MAX: usize = 4096;
 
 wire! {
-    /// A step in reading a shard as it was at one moment.
+    /// One request of a backup to a shard.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct BackupQuery {
         /// The first slot that is read. The query is routed by it.
@@ -27,31 +30,31 @@ wire! {
         pub step: BackupStep,
     }
 
-    /// What a [`BackupQuery`] asks. Each may be repeated. A node that does not have the view answers Nil.
+    /// What a [`BackupQuery`] asks. Every step is safe to retry. A node that does not have the view answers Nil.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum BackupStep {
-        /// Takes a view of the shard. Answers with its number and its [`Moment`].
+        /// Opens a view of the shard. Answers with the view's number and its [`Moment`].
         Open = 1,
-        /// Answers with a page of [`Record`]s, which may be empty, or with Ok behind the last one.
+        /// Answers with a page of [`Record`]s, which may be empty, or with Ok after the last page.
         Page {
             /// The view.
             view: i64,
-            /// Counted from 0: the page that was asked for last, or the next one.
+            /// The page's number, from 0. It must be the last one requested (a retry) or the next.
             page: u64,
         } = 2,
-        /// The view is still wanted. Answers Ok.
+        /// Keeps the view from timing out. Answers Ok.
         Keep {
             /// The view.
             view: i64,
         } = 3,
-        /// Lets the view go. Answers Ok.
+        /// Releases the view. Answers Ok.
         Close {
             /// The view.
             view: i64,
         } = 4,
     }
 
-    /// What a view shows: some slots, at one position of their shard's log.
+    /// The point in time that a view shows: a span of a shard, at one index of its log.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Moment {
         /// The cluster.
@@ -69,15 +72,15 @@ wire! {
     /// A key with its value, or with some elements of a large collection.
     #[derive(Clone, PartialEq, Debug)]
     pub struct Record {
-        /// The database, as the cluster counts.
+        /// The database, in the cluster's own numbering.
         pub database: u8,
         /// The key.
         pub key: Bytes,
         /// The key's deadline, in milliseconds since the Unix epoch.
         pub deadline_ms: Option<u64>,
-        /// No record before this one has elements of the key.
+        /// This is the key's first record.
         pub is_first: bool,
-        /// No record behind it has.
+        /// This is the key's last record.
         pub is_last: bool,
         /// The value, or the elements.
         pub content: Content,
@@ -96,9 +99,9 @@ wire! {
         SortedSet(Vec<(Bytes, f64)> as AtMost<PAGE_ROWS_MAX>) = 3,
         /// Fields of a hash, with their values.
         Hash(Vec<(Bytes, Bytes)> as AtMost<PAGE_ROWS_MAX>) = 4,
-        /// Pieces of a stream, in their order. Each says itself what it is.
+        /// Pieces of a stream, in order. Each piece encodes its own type.
         Stream(Vec<Bytes> as AtMost<PAGE_ROWS_MAX>) = 5,
-        /// Fields of a hash in which some have deadlines. There are none if all that were looked at have expired.
+        /// Fields of a hash in which some have deadlines. Empty if all fields that were examined have expired.
         TimedHash(Vec<Field> as AtMost<PAGE_ROWS_MAX>) = 6,
     }
 
@@ -138,13 +141,13 @@ impl Record {
         self.put(out);
     }
 
-    /// Reads records that were encoded one behind the other; their byte strings are slices of `source`.
+    /// Decodes consecutive records. Their byte strings are slices of `source`.
     pub fn decode_all(source: Bytes) -> impl Iterator<Item = Result<Self, DecodeError>> {
         let mut row = Row { source, at: 0 };
         std::iter::from_fn(move || row.next("record"))
     }
 
-    /// The newest feature that it takes to load these records.
+    /// The newest feature that a cluster needs to load these records.
     pub(crate) fn feature_of_all(source: &Bytes) -> Feature {
         let records = Self::decode_all(source.clone()).map_while(Result::ok);
         let features = records.map(|record| match record.content {

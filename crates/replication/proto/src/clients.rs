@@ -1,94 +1,97 @@
-//! What nodes ask each other about their clients' connections, and their surveys. Stores neither send nor take these messages.
+//! Messages for commands that concern the clients of all nodes: `CLIENT LIST`, `CLIENT KILL`, `CLIENT UNBLOCK`,
+//! `MONITOR`, the slow log and hot keys, and the check whether a node may stop. The node that gets the command asks the
+//! others and combines their answers. The server handles these messages; they never reach the store.
 
 use bytes::Bytes;
 
 use crate::StopReport;
 use crate::codec::wire;
 
-/// One command of so many is a sample for the hot keys.
+/// One command in this many is sampled for the hot key statistics.
 pub const SAMPLED_ONE_IN: u64 = 128;
 
 wire! {
-    /// A question about a node's clients.
+    /// What one node asks another about its clients.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum ClientsQuery {
-        /// Finds those that `CLIENT LIST` asks for.
+        /// Lists the matching clients, for `CLIENT LIST`.
         List {
-            /// Only those with these ids, in ascending order. Empty: any.
+            /// Only clients with these ids, in ascending order. Empty: all.
             ids: Vec<u64>,
-            /// Only those that subscribe, or only the others.
+            /// `Some(true)` selects only subscribers, and `Some(false)` only other clients.
             subscribes: Option<bool>,
         } = 1,
-        /// Finds a client if it is blocked, and ends its wait.
+        /// Unblocks a client if it is blocked, for `CLIENT UNBLOCK`.
         Unblock {
-            /// Its id.
+            /// The client's id.
             client: u64,
-            /// It gets an error, and not the reply of a timeout.
+            /// The client gets an error instead of the reply for a timeout.
             with_error: bool,
         } = 2,
-        /// Finds those that `CLIENT KILL` names, and closes their connections.
+        /// Closes the connections of the matching clients, for `CLIENT KILL`.
         Kill {
-            /// Which.
+            /// Selects the clients.
             filter: Box<ClientFilter>,
-            /// The reply is their number, and not OK.
+            /// The command replies with the number of killed clients instead of OK.
             counts: bool,
         } = 3,
-        /// Finds none. For some seconds the asker gets the node's [`ClientsMessage::Feed`].
+        /// Subscribes the asking node to this node's [`ClientsMessage::Feed`] for some seconds, for `MONITOR`.
         Monitor = 4,
         /// Asks for a [`ClientsMessage::Report`].
         Survey(Subject) = 5,
     }
 
-    /// A question or its answer.
+    /// A query about clients, or its response.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum ClientsMessage {
-        /// The question.
+        /// A query, from the node that is running the command.
         Ask {
-            /// The answer repeats it.
+            /// Identifies the query. The response repeats it.
             number: u64,
             /// What is asked.
             query: ClientsQuery,
         } = 1,
-        /// The answer.
+        /// The response to a query that selects clients.
         Found {
-            /// That of the question.
+            /// The query's number.
             number: u64,
-            /// A line of `CLIENT LIST` for each client that was found, an empty one if it was killed. None if they are too long.
+            /// One line of `CLIENT LIST` for each matching client; an empty line if it was killed. `None` if the lines
+            /// are too long to send.
             lines: Option<Bytes>,
         } = 2,
-        /// The answer to a survey.
+        /// The response to [`ClientsQuery::Survey`].
         Report {
-            /// That of the question.
+            /// The query's number.
             number: u64,
             /// What was asked for.
             seen: Seen,
         } = 3,
-        /// Lines of `MONITOR`.
+        /// Lines for `MONITOR`, sent to the nodes that have subscribed.
         Feed(Bytes) = 4,
     }
 
-    /// The clients for which all of this holds.
+    /// The filter of `CLIENT KILL`. A client must match all fields that are set.
     #[derive(Clone, PartialEq, Eq, Debug, Default)]
     pub struct ClientFilter {
-        /// The id of the client that asks.
+        /// The id of the client that sent the command.
         pub asker: u64,
-        /// That one is left out.
+        /// Whether that client is exempt (`SKIPME`).
         pub spares_asker: bool,
-        /// Their id.
+        /// The client's id.
         pub id: Option<u64>,
-        /// Whether they subscribe.
+        /// Whether the client is a subscriber.
         pub subscribes: Option<bool>,
-        /// Their user.
+        /// The client's user.
         pub user: Option<Bytes>,
-        /// Their address.
+        /// The client's address.
         pub address: Option<Bytes>,
-        /// The advertised address of their node.
+        /// The advertised address of the client's node.
         pub local_address: Option<Bytes>,
-        /// Seconds since they connected, at least.
+        /// The minimum age of the connection, in seconds.
         pub age_s_min: u64,
     }
 
-    /// What a survey is about.
+    /// What a survey, a query to all nodes, asks for.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum Subject {
         /// The newest entries of the slow log.
@@ -97,19 +100,19 @@ wire! {
         HotKeys = 2,
         /// Whether the asking node may stop. Only for nodes that know [`Feature::ReplicaHealth`](crate::Feature::ReplicaHealth).
         Stop {
-            /// After a yes, the answers to other nodes count the asking one as stopped.
+            /// If the answer is yes, the node counts the asker as stopped when others ask.
             reserves: bool,
         } = 150,
     }
 
-    /// What a node has seen of a [`Subject`].
+    /// One node's data for a [`Subject`].
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum Seen {
-        /// The newest first.
+        /// Slow log entries, newest first.
         SlowCommands(Vec<SlowCommand>) = 1,
-        /// The hottest first.
+        /// Hot keys, hottest first.
         HotKeys(Vec<HotKey>) = 2,
-        /// The shards that it shares with the asking node.
+        /// The state of the shards that the node shares with the asking node.
         Stop(Box<StopReport>) = 150,
     }
 
@@ -126,20 +129,20 @@ wire! {
         pub client: Bytes,
         /// The name of its client.
         pub name: Bytes,
-        /// Its name and its first keys.
+        /// The command's name and its first keys.
         pub outline: Bytes,
     }
 
     /// A key that is often used.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct HotKey {
-        /// Its database, as the cluster counts them.
+        /// The key's database, in the cluster's own numbering.
         pub database: u8,
         /// SipHash-1-3 of the whole key, under a key of zeros.
         pub digest: u64,
         /// The slot by which it is routed.
         pub slot: u16,
-        /// Its beginning, as printable ASCII.
+        /// A prefix of the key, as printable ASCII.
         pub text: Bytes,
         /// How many of the sampled commands have named it.
         pub samples: u64,

@@ -1,6 +1,7 @@
-//! What a log entry carries: version, flags, time, session, operation.
+//! The payload of a Raft log entry: version, flags, time, optional session, and operation.
 //!
-//! Written once, by the proposing leader; the same bytes go to the log, to the followers and to apply.
+//! The proposing leader encodes it once. The same bytes go to the log and to the followers, and are decoded when the
+//! entry is applied.
 
 use bytes::Bytes;
 
@@ -12,12 +13,13 @@ use crate::{Feature, Op, Run, SessionWrite, SetExpiry};
 /// result.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Command {
-    /// The shard's time in milliseconds since the Unix epoch, given by the proposing leader (T1).
+    /// The shard's time in milliseconds since the Unix epoch: the proposing leader's wall clock, but never less than in
+    /// earlier entries (T1).
     pub stamp_ms: u64,
     /// How far the leader's wall clock was behind `stamp_ms`. Deadlines are set and checked by the wall clock. None
     /// in entries of version 1, which use the shard's time.
     pub behind_ms: Option<u64>,
-    /// Identity for exactly-once, when the client has one (S).
+    /// The write's identity for exactly-once execution, if it is sent under a session (rules S).
     pub session: Option<SessionWrite>,
     /// The write. Relative deadlines were made absolute (T1).
     pub op: Op,
@@ -45,9 +47,8 @@ impl Command {
 /// The newest version of a command's bytes that this build reads.
 pub const COMMAND_VERSION: u8 = WITH_MESSAGE_ORDER;
 
-/// The version without a wall clock, the one with it, that of commands on all data types, of databases, of users,
-/// of restores, of scripts, of watches, of ordered keys, of transactions over shards, of large keys, and of ordered
-/// messages. Which of them an entry has decides how it is applied.
+/// The versions of an entry's encoding. An entry has the cluster version that introduced its operation, and that also
+/// decides how it is applied. Version 1 lacks the wall clock.
 const FIRST_VERSION: u8 = 1;
 const WITH_WALL_CLOCK: u8 = 2;
 const WITH_COMMANDS: u8 = 3;
@@ -64,7 +65,7 @@ const WITH_MESSAGE_ORDER: u8 = 12;
 /// Set in the flags byte when a session follows the time.
 const FLAG_SESSION: u8 = 1;
 
-/// Version, flags, time. From version 2 on follows how far the wall clock was behind.
+/// The size of version, flags and stamp. From version 2 on, `behind_ms` follows.
 const HEADER_BYTES: usize = 10;
 
 impl Op {
@@ -73,7 +74,7 @@ impl Op {
         self.put(out);
     }
 
-    /// About the memory that its keys and values take.
+    /// The approximate memory used by its keys and values.
     #[must_use]
     pub fn bytes(&self) -> usize {
         op_len_hint(self)
@@ -135,12 +136,12 @@ impl Command {
     }
 }
 
-/// The version of entries with this operation, if it has one of its own: that of the cluster which brought it.
+/// The entry version that this operation requires, if any: the cluster version that introduced it.
 fn version_of(op: &Op) -> Option<u8> {
     op.feature().map(|feature| feature.since() as u8)
 }
 
-/// The feature without which a store cannot read the bytes of a [`Command`].
+/// The feature that a store needs in order to decode this [`Command`].
 #[must_use]
 pub fn feature_of(source: &[u8]) -> Option<Feature> {
     match source.first() {
@@ -159,7 +160,7 @@ pub fn feature_of(source: &[u8]) -> Option<Feature> {
     }
 }
 
-/// Whether bytes of a [`Command`] hold a split, found without reading the rest.
+/// Whether an encoded [`Command`] is a split, without decoding all of it.
 #[must_use]
 pub fn is_split(source: &[u8]) -> bool {
     let behind = match source.first() {
@@ -169,7 +170,7 @@ pub fn is_split(source: &[u8]) -> bool {
             varint.take_while(|byte| **byte >= 0x80).count() + 1
         }
     };
-    // One without a session.
+    // A split never has a session.
     source.get(1) == Some(&0) && source.get(HEADER_BYTES + behind) == Some(&TAG_SPLIT)
 }
 

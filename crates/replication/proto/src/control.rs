@@ -1,4 +1,5 @@
-//! Commands and queries of the controller, the state machine of shard 0.
+//! Commands and queries of the controller, the counterpart of TiKV's Placement Driver. It is the state machine of shard
+//! 0, so its commands are entries in that shard's Raft log. Stores send them on their own behalf, or for an operator.
 
 use std::collections::BTreeSet;
 
@@ -13,12 +14,13 @@ use crate::{
 };
 
 wire! {
-    /// A write on the controller's state, as shard 0's log carries it.
+    /// A write to the controller's state: an entry in shard 0's log.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum ControlCommand {
-        /// Starts the cluster. Answers Ok; refused if the cluster has started already (PS-08).
+        /// Initializes the controller's state for a new cluster. Answers Ok; refused if the cluster is bootstrapped
+        /// already (PS-08).
         Bootstrap(FirstState) = 1,
-        /// Allocates consecutive ids that were never given out before, for shards and replicas. Answers the first
+        /// Allocates consecutive, never used ids for shards and replicas. Answers the first
         /// ([`Answer::Int`](crate::Answer::Int)).
         AllocateIds {
             /// How many, 1 to [`IDS_MAX`].
@@ -30,50 +32,51 @@ wire! {
         NameSplit {
             /// The shard to split.
             shard: ShardId,
-            /// Its version, as its leader knows it.
+            /// The shard's epoch, as its leader knows it.
             epoch: Epoch,
             /// How many, 1 to [`IDS_MAX`]: for the new shard and each of its replicas.
             count: u32,
         } = 17,
-        /// A store reports its identity and its addresses, at each start and now and then. Answers all registered
-        /// stores in the order of their ids (removed ones without addresses) and the version of the cluster: a
+        /// Sent by every store at each start and periodically, to report its identity and addresses. Answers with the
+        /// cluster version and all registered stores in id order, removed ones without addresses: a
         /// [`Bulk`](crate::Answer::Bulk) for [`decode_registered`](crate::decode_registered). Refused for a store
         /// without an id of this cluster, for an id that was first seen with another incarnation (P7), and for a
         /// removed store.
         Register(StoreRecord) = 3,
-        /// A new store asks for an id. The id is for good: the same incarnation gets the same one again. The record's
-        /// [`store`](StoreRecord::store) is 0, because the store has no id yet. If there is exactly one group, a
-        /// store with the store role joins it. Answers an [`Admission`](crate::Admission)
-        /// ([`Answer::Bulk`](crate::Answer::Bulk)).
+        /// Sent for a new store that joins the cluster, to get its id. A retry with the same incarnation gets the same
+        /// id. The record's [`store`](StoreRecord::store) is 0. If there is exactly one group, a store with the store
+        /// role joins it. Answers with an [`Admission`](crate::Admission) in an [`Answer::Bulk`](crate::Answer::Bulk).
         Admit(StoreRecord) = 4,
-        /// Changes what a store is used for. Answers Ok, also if nothing changes. Refused for a removed store. Only a
-        /// draining store can be removed; that takes it out of its group for good.
+        /// An operator drains, reactivates or removes a store. Answers Ok, even if nothing changes. Refused for a
+        /// removed store. Only a draining store can be removed, which takes it out of its group for good.
         SetStore {
             /// The store.
             store: StoreId,
-            /// Its new use.
+            /// The store's new state.
             service: Service,
         } = 5,
-        /// Reserves timestamps that the controller's leader may give out in its term, above all that were given
-        /// before. Answers their end, exclusive ([`Answer::Int`](crate::Answer::Int)). Proposed by that leader only.
+        /// Reserves a window of timestamps for the timestamp oracle, above all earlier ones. The controller's leader
+        /// then hands them out from memory during its term. Answers the window's exclusive end
+        /// ([`Answer::Int`](crate::Answer::Int)). Proposed by that leader only.
         ReserveTimestamps {
             /// The leader's term.
             term: Term,
             /// The end of the reserved timestamps as the leader knows it. If it has changed, nothing is reserved.
             above: u64,
         } = 8,
-        /// Stores are lost for good without having been drained, so these shards have no majority. They continue as
-        /// [`ControlQuery::Losses`] said. Answers Ok, also if that was done before. Refused while a named store is
-        /// heard, while a store that is not named is silent, and if the answer to the query no longer holds.
+        /// Unsafe recovery, requested by an operator: stores were lost for good without being drained, so these shards
+        /// have no majority. They continue as [`ControlQuery::Losses`] proposed. Answers Ok, also when repeated.
+        /// Refused while a named store is alive, while an unnamed store is silent, and if the query's answer is out of
+        /// date.
         Recover {
             /// The lost stores. They are removed, and their ids are never used again.
             lost: BTreeSet<StoreId>,
-            /// The shards.
+            /// How each affected shard continues.
             shards: Vec<Recovery>,
         } = 18,
-        /// Switches the cluster to a version that every remaining store supports. Only then may nodes write what is
-        /// new in that version. Answers the version in force ([`Answer::Int`](crate::Answer::Int)), which never
-        /// falls. Proposed by the controller's leader only.
+        /// Raises the cluster version at the end of a rolling upgrade, once every remaining store supports it. Only
+        /// then may nodes write the formats that are new in it. Answers the version in force
+        /// ([`Answer::Int`](crate::Answer::Int)), which never falls. Proposed by the controller's leader only.
         Switch {
             /// The version, up to [`CLUSTER_VERSION_MAX`](crate::CLUSTER_VERSION_MAX).
             version: u16,
@@ -81,17 +84,18 @@ wire! {
         /// Changes which group holds which shard. Answers the number of the newest config
         /// ([`Answer::Int`](crate::Answer::Int)).
         Place(PlacementCommand) = 16,
-        /// Raises or holds the safe point.
+        /// Raises the safe point of MVCC garbage collection, or holds it back.
         SafePoint(SafePointCommand) = 64,
-        /// Replaces the users. Answers them, a [`Bulk`](crate::Answer::Bulk) for [`decode_users`](crate::decode_users), or
-        /// Nil if another change has this number.
+        /// Replaces the ACL users, as a compare-and-swap on `change`. Answers the new users in a
+        /// [`Bulk`](crate::Answer::Bulk) for [`decode_users`](crate::decode_users), or Nil if another change already
+        /// has this number.
         SetUsers {
-            /// One more than that of the users from which the table was made.
+            /// One more than [`Edition::change`] of the users from which the new table was derived.
             change: u64,
             /// See [`Users::table`](crate::Users::table).
             table: Bytes,
         } = 19,
-        /// Makes the first shard of a key space. Answers Ok, also if the key space exists.
+        /// Creates the first shard of a key space that is made on demand. Answers Ok, even if the key space exists.
         MakeKeySpace {
             /// The key space.
             space: OnDemand,
@@ -101,17 +105,17 @@ wire! {
         /// Records a key space that heartbeats report and the config lacks, because the controller has lost entries in a
         /// recovery. Answers Ok. Proposed by the controller's leader only.
         RecordKeySpace(FirstRegion) = 57,
-        /// Makes all later timestamps greater than one of another cluster, for a restore. Answers the least one that may
-        /// follow ([`Answer::Int`](crate::Answer::Int)).
+        /// For a restore: makes all future timestamps greater than one from another cluster. Answers the lowest
+        /// timestamp that may follow ([`Answer::Int`](crate::Answer::Int)).
         RaiseTimestamps {
-            /// That timestamp.
+            /// The other cluster's timestamp.
             above: u64,
         } = 58,
-        /// Says whether `MSET`, `DEL`, `UNLINK` and flushes over several slots are atomic. Answers Ok.
+        /// Sets whether `MSET`, `DEL`, `UNLINK` and flushes over several slots are atomic. Answers Ok.
         SetAtomic {
-            /// Whether they are.
+            /// The new setting.
             is_on: bool,
-            /// It counts only if nothing was said before.
+            /// Apply it only if the setting has never been set.
             is_default: bool,
         } = 88,
     }
@@ -125,23 +129,22 @@ wire! {
         /// Every shard whose leader has sent a heartbeat since the controller's leader was elected, by slot: a
         /// [`Bulk`](crate::Answer::Bulk) for [`decode_shards`](crate::decode_shards).
         Shards = 2,
-        /// Those of these shards that match, by slot: a [`Bulk`](crate::Answer::Bulk) for
-        /// [`decode_shards`](crate::decode_shards), empty if there is none.
+        /// Like [`ControlQuery::Shards`], but only the matching shards. The list may be empty.
         FindShards(ShardLookup) = 6,
         /// One store, if it is registered: a [`Bulk`](crate::Answer::Bulk) for
         /// [`decode_store_rows`](crate::decode_store_rows).
         FindStore(StoreId) = 7,
-        /// A config: a [`Bulk`](crate::Answer::Bulk) for [`decode_config`](crate::decode_config).
+        /// A placement config: a [`Bulk`](crate::Answer::Bulk) for [`decode_config`](crate::decode_config).
         Config {
             /// Its number; -1 or a number that is too high means the newest.
             num: i64,
         } = 3,
-        /// Which shards the command would move to another group, in ascending order: a [`Bulk`](crate::Answer::Bulk)
-        /// for [`decode_plan`](crate::decode_plan), or the error that it would end with. Changes nothing.
+        /// A dry run of the command. Answers the shards that it would move to another group, in ascending order, in a
+        /// [`Bulk`](crate::Answer::Bulk) for [`decode_plan`](crate::decode_plan), or else the command's error.
         Plan(PlacementCommand) = 4,
-        /// What would become of the shards that have no majority without these stores and the removed ones: a
-        /// [`Bulk`](crate::Answer::Bulk) for [`decode_losses`](crate::decode_losses), or the error that
-        /// [`ControlCommand::Recover`] would end with. Changes nothing.
+        /// A dry run of [`ControlCommand::Recover`]. Answers what would become of the shards that have no majority
+        /// without these stores and the removed ones, in a [`Bulk`](crate::Answer::Bulk) for
+        /// [`decode_losses`](crate::decode_losses), or else the command's error.
         Losses {
             /// The lost stores.
             lost: BTreeSet<StoreId>,
@@ -151,9 +154,10 @@ wire! {
         Moves = 5,
         /// The safe point, as an integer.
         SafePoint = 64,
-        /// The users if they are newer, a [`Bulk`](crate::Answer::Bulk) for [`decode_users`](crate::decode_users); else Ok.
+        /// A store checks whether its ACL users are current. Answers Ok if so, and otherwise the newer users in a
+        /// [`Bulk`](crate::Answer::Bulk) for [`decode_users`](crate::decode_users).
         Users {
-            /// What the asking store has.
+            /// The edition that the asking store has.
             has: Edition,
         } = 9,
     }
@@ -184,7 +188,7 @@ wire! {
 }
 
 impl ControlCommand {
-    /// The feature without which a cluster must not have it.
+    /// The feature that the cluster needs before this command may be proposed.
     #[must_use]
     pub fn feature(&self) -> Option<Feature> {
         match self {
@@ -207,18 +211,18 @@ impl ControlCommand {
     }
 }
 
-/// The low bits of a timestamp, which count within a millisecond. The bits above them are roughly milliseconds since
-/// the Unix epoch.
+/// The width of a timestamp's logical counter, its low bits. The bits above are roughly milliseconds since the Unix
+/// epoch.
 pub const TIMESTAMP_COUNT_BITS: u32 = 18;
 
-/// The most timestamps that one query may take: those of a millisecond.
+/// The most timestamps that one query may take: one millisecond's worth.
 pub const TIMESTAMPS_MAX: u32 = 1 << TIMESTAMP_COUNT_BITS;
 
 /// The most ids that one command may take.
 pub const IDS_MAX: u32 = 1 << 16;
 
 wire! {
-    /// What a cluster starts with.
+    /// The initial state of a cluster, as given to [`ControlCommand::Bootstrap`].
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct FirstState {
         /// The cluster.
@@ -227,7 +231,7 @@ wire! {
         pub stores: Vec<StoreId>,
         /// Data shards, 1 to 16384.
         pub shards: u16,
-        /// Replicas of each of them, 1 to 9.
+        /// Replicas per shard, 1 to 9.
         pub replicas: u8,
         /// The lowest id that no shard, replica or store has.
         pub next_id: u64,

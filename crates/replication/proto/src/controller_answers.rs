@@ -1,4 +1,4 @@
-//! What the controller answers: a version byte, and a list.
+//! The encodings of the controller's answers: a version byte, followed by a list.
 
 use bytes::Bytes;
 
@@ -53,8 +53,8 @@ pub fn encode_stores(stores: &[StoreRecord]) -> Bytes {
     encode_list(stores)
 }
 
-/// The bytes of an answer to [`ControlCommand::Register`](crate::ControlCommand::Register). Stores that know the first
-/// version alone are there only as long as that is in force, and get what [`encode_stores`] gives.
+/// Encodes an answer to [`ControlCommand::Register`](crate::ControlCommand::Register). While the cluster has version 1
+/// it may contain stores that know no other, so the encoding of [`encode_stores`] is used.
 #[must_use]
 pub fn encode_registered(registered: &Registered) -> Bytes {
     if registered.version <= CLUSTER_VERSION_MIN {
@@ -88,7 +88,7 @@ pub fn decode_registered(source: &Bytes) -> Result<Registered, DecodeError> {
     })
 }
 
-/// The stores alone.
+/// Like [`decode_registered`], but returns only the stores.
 ///
 /// # Errors
 /// As [`decode_registered`].

@@ -1,4 +1,8 @@
-//! What the coordinator of transactions over shards is asked, and what its log carries (rules C).
+//! Requests to the coordinator of cross-shard transactions, and the entries of its log (rules C).
+//!
+//! The coordinator is the leader of a special shard. It groups waiting transactions into a *batch*, and runs the batch
+//! with two-phase locking and two-phase commit. Its own Raft log records the commit decisions. `locks.rs` has the
+//! messages between it and the participating shards.
 
 use bytes::Bytes;
 
@@ -6,19 +10,19 @@ use crate::codec::{Fixed, wire};
 use crate::{BatchId, ForwardBody, Op, Query, Run};
 
 wire! {
-    /// A request for the coordinator.
+    /// A transaction, sent by the client's node to the coordinator.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct CrossShard {
-        /// The client's connection. Requests of one connection take effect in the order in which they arrive.
+        /// Identifies the client's connection. Requests of one connection take effect in the order of their arrival.
         pub stream: u64,
         /// What is to be done.
         pub work: Work,
     }
 
-    /// What takes effect at one moment in all shards.
+    /// The work of a cross-shard transaction. It takes effect atomically in all shards.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum Work {
-        /// Commands on keys of any slots. Answers as [`Op::Run`], and is the same write for a session.
+        /// Runs commands on keys of any slots. Answers like [`Op::Run`], and counts as the same write for a session.
         Run {
             /// The database that is selected at the start.
             database: u8,
@@ -27,37 +31,40 @@ wire! {
             /// The commands.
             run: Run,
         } = 1,
-        /// Sets keys of database 0, or deletes those without a value. Each has its own position in the session, as when
-        /// they are written one by one (S5). Answers Ok, or how many were deleted.
+        /// `MSET` or `DEL`: sets keys of database 0, or deletes the keys that have no value. Each key has its own
+        /// position in the session, as when they are written one by one (S5). Answers Ok, or the number of deleted
+        /// keys.
         Each(Vec<(Bytes, Option<Bytes>)>) = 2,
-        /// As [`Op::Settle`].
+        /// Like [`Op::Settle`], for a write that was sent to the coordinator.
         Settle {
-            /// The slot that has the write's answer.
+            /// The slot whose shard stores the write's answer.
             slot: u16,
             /// The write's fingerprint.
             fingerprint: u64 as Fixed,
         } = 3,
-        /// Has the leader of each shard open a view for a backup. Answers with an array of their replies.
+        /// Takes a consistent snapshot across shards: the leader of each opens a view while all are locked. Answers
+        /// with an array of their replies.
         Moment {
             /// 0 for a backup. Otherwise the views are for the [`Query::Listing`] with this number.
             view: u64,
-            /// The databases that have a shard of their own.
+            /// The databases that have a dedicated shard.
             databases: Vec<u8>,
         } = 4,
     }
 
-    /// An entry of the coordinator's log.
+    /// An entry of the coordinator's log: the decision record of two-phase commit. Aborts are not logged; a batch
+    /// without a decision is presumed aborted (C8).
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Decide {
-        /// The batch that is committed by it, with a slot of each shard that has prepared.
+        /// The batch that this entry commits, with one slot of each shard that has prepared it.
         pub commits: Option<(BatchId, Vec<u16>)>,
-        /// Earlier batches that all their shards have finished.
+        /// Earlier batches that all their shards have finished. Their decisions are dropped (C9).
         pub forgets: Vec<BatchId>,
     }
 }
 
 impl CrossShard {
-    /// Commands that begin in the database that has their watched keys.
+    /// A transaction that starts in the same database as its watched keys.
     #[must_use]
     pub fn of(stream: u64, database: u8, run: Run) -> Self {
         let work = Work::Run {
@@ -68,7 +75,7 @@ impl CrossShard {
         Self { stream, work }
     }
 
-    /// The request. One that `writes` runs under a session.
+    /// Wraps this as a request: a write, which runs under a session, or else a read.
     #[must_use]
     pub fn into_body(self, writes: bool) -> ForwardBody {
         if writes {

@@ -1,19 +1,22 @@
-//! Features that depend on the version of the cluster. A node stops at an entry that it cannot read, so new kinds of
-//! entries, rows and messages are written only after the cluster has switched to the version that introduced them.
+//! Feature gates for rolling upgrades. A node stops at a log entry that it cannot decode, so new kinds of entries, rows
+//! and messages are written only after the whole cluster has switched to the version that introduced them.
+//!
+//! A few features only change messages between two stores. They are used as soon as both stores support them, even
+//! before the switch.
 
 use quorate_request::OnDemand;
 
-/// The first version of a cluster.
+/// The first cluster version.
 pub const CLUSTER_VERSION_MIN: u16 = 1;
 
-/// The newest version of a cluster that this build supports. It is also the newest version of the peers' protocol
-/// that this build speaks, which tells other nodes that it supports it.
+/// The newest cluster version that this build supports. It is also its newest peer protocol version, which is how other
+/// nodes learn what it supports.
 pub const CLUSTER_VERSION_MAX: u16 = 12;
 
-/// A feature that needs a version of the cluster.
+/// A feature that requires a minimum cluster version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Feature {
-    /// Entries carry their leader's wall clock, and deadlines are judged by it.
+    /// Entries carry their leader's wall clock, which decides whether keys have expired.
     WallClockDeadlines,
     /// Keys hold lists, sets, sorted sets and hashes, and commands run in transactions.
     DataTypes,
@@ -25,19 +28,20 @@ pub enum Feature {
     Backups,
     /// Scripts, blocking commands, publish/subscribe and streams.
     Queues,
-    /// Every leader judges `EXEC` by the changes since `WATCH`, and every node takes the marks of `WATCHMARK`.
+    /// Every leader validates `EXEC` against the changes since `WATCH`, and every node accepts the marks of
+    /// `WATCHMARK`.
     Watches,
     /// A session belongs to the user who opened it.
     SessionOwners,
     /// The ordered key spaces, `raw` and `txn`.
     OrderedKeys,
-    /// Leaders name read indexes, so that followers can serve reads.
+    /// Leaders answer read index requests, so that followers can serve reads.
     FollowerReads,
-    /// A new store can name the group that it is for.
+    /// A new store can name the group that it wants to join.
     NamedGroups,
     /// Fields of hashes have deadlines.
     FieldDeadlines,
-    /// Some commands run in a corrected form.
+    /// Some commands have corrected behaviour. Entries say which behaviour applies.
     Corrections,
     /// Users can be restored from a backup, and keep the salt of the cluster that they come from.
     RestoredUsers,
@@ -45,40 +49,41 @@ pub enum Feature {
     ClientLists,
     /// A forwarded read can say how long its answer may be.
     LimitedReads,
-    /// Stores answer probes, report changed keys, and chain their messages, so that a loss shows.
+    /// Stores answer probes, report changed keys, and link each published message to the previous one, so that losses
+    /// are detected.
     Probes,
     /// Commands and options that Redis 7.0 lacks, such as `HGETDEL`.
     NewerCommands,
     /// Libraries of functions.
     Functions,
-    /// Scripts tell which keys they have read for a client that tracks keys.
+    /// Scripts report the keys that they read, for client-side caching.
     ScriptReads,
-    /// Transactions over shards, and key spaces that are one shard.
+    /// Cross-shard transactions, and unsplittable key spaces.
     CrossShard,
-    /// Large keys are stored in forms whose cost does not grow with their size.
+    /// Large keys are stored in encodings whose cost per command does not grow with their size.
     LargeKeys,
-    /// Idle shards stop their heartbeats.
+    /// Idle shards hibernate: they stop their Raft heartbeats.
     Sleep,
     /// A forwarded read that panics is answered with an error of its own.
     InternalErrors,
-    /// Each worker has connections of its own. It holds between two stores that know it, also before the switch.
+    /// Each worker has its own connections to peers. Used between any two stores that support it.
     WorkerLinks,
-    /// A forced recovery names the databases that have left the shard. It holds between two stores that know it, also before
-    /// the switch.
+    /// An unsafe recovery names the databases that have moved to dedicated shards. Used between any two stores that
+    /// support it.
     RepairAfterChanges,
-    /// A node can ask the others whether it may stop. It holds between two stores that know it, also before the switch.
+    /// A node can ask the others whether it may stop. Used between any two stores that support it.
     ReplicaHealth,
-    /// Two stores connect through a third one while their link is cut. It holds among three that know it, also before the
-    /// switch.
+    /// Two stores connect through a third one while they cannot reach each other. Used among any three stores that
+    /// support it.
     Relays,
-    /// In a transaction over shards, the clock of each shard's leader decides the deadlines of its keys.
+    /// In a cross-shard transaction, the clock of each shard's leader decides the expiry of its keys.
     ShardClocks,
     /// Subscribers get messages in the order in which their commands took effect, whichever shards publish them.
     MessageOrder,
 }
 
 impl Feature {
-    /// The one that introduced a key space.
+    /// The feature that introduced a key space.
     #[must_use]
     pub const fn of_key_space(space: OnDemand) -> Self {
         match space {
@@ -87,7 +92,7 @@ impl Feature {
         }
     }
 
-    /// The version that introduced it.
+    /// The cluster version that introduced this feature.
     #[must_use]
     pub const fn since(self) -> u16 {
         match self {
@@ -120,12 +125,12 @@ impl Feature {
     }
 }
 
-/// The version of Redis that clients and scripts are told: major, minor and patch. They choose their commands by it.
+/// The Redis version reported to clients and scripts, which choose their commands by it: major, minor and patch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RedisVersion(pub u8, pub u8, pub u8);
 
 impl RedisVersion {
-    /// The one whose commands are served in this version of the cluster.
+    /// The Redis version whose commands this cluster version serves.
     #[must_use]
     pub const fn of(cluster_version: u16) -> Self {
         if cluster_version >= Feature::NewerCommands.since() {

@@ -1,7 +1,9 @@
-//! Heartbeats of stores to the controller's leader: the state of the store, and of the shards that it leads.
+//! Heartbeats from stores to the controller's leader, like TiKV's store and region heartbeats to PD. They report the
+//! state of the store and of the shards that it leads, and their answers carry the schedulers' orders. They are
+//! unrelated to Raft's heartbeats.
 //!
-//! A heartbeat may be old, and its sender may have been deposed without knowing. So no decision that affects safety
-//! uses it. It tells schedulers and operators where to look.
+//! A heartbeat may be stale, and its sender may have been deposed without knowing it. So heartbeats only guide
+//! schedulers and operators; no decision that affects safety relies on them.
 
 use std::collections::BTreeMap;
 
@@ -12,20 +14,20 @@ use quorate_storage::{Incarnation, ShardId, StoreId};
 use crate::codec::{AtMost, Fixed, wire};
 use crate::{Epoch, Manage, Service, ShardMember, StoreRecord};
 
-/// Orders in one [`HeartbeatAnswer`], at most. The next answer has the others.
+/// The most orders in one [`HeartbeatAnswer`]. The rest follow in the next.
 pub const ORDERS_MAX: usize = 64;
-/// Shards in one [`Heartbeat`], at most. A store with more sends the next heartbeat when this one is answered.
+/// The most shards in one [`Heartbeat`]. A store with more sends the next heartbeat as soon as this one is answered.
 pub const HEARTBEAT_SHARDS_MAX: usize = 512;
 
 wire! {
-    /// What a store sends to the controller's leader.
+    /// Sent periodically by every store to the controller's leader.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Heartbeat {
-        /// The sending process counts them from 1.
+        /// A sequence number per sending process, from 1.
         pub seq: u64,
         /// The state of the store.
         pub store: StoreHeartbeat,
-        /// Shards that the store leads: those that changed, and each of them now and then, in case a heartbeat was
+        /// Shards that the store leads: all that have changed, and the others occasionally, in case a heartbeat was
         /// lost.
         pub shards: Vec<ShardHeartbeat> as AtMost<HEARTBEAT_SHARDS_MAX>,
     }
@@ -37,7 +39,7 @@ wire! {
         pub store: StoreId,
         /// The number drawn when it was formatted (P7).
         pub incarnation: Incarnation,
-        /// The random number of its process; each start draws another.
+        /// The random id of the store's process, which changes at each start.
         pub process: u64 as Fixed,
         /// Replicas that it holds, including the controller's.
         pub replicas: u32,
@@ -45,12 +47,12 @@ wire! {
         pub leads: u32,
         /// Bytes that are free on its disk, if known.
         pub available_bytes: Option<u64>,
-        /// Its disk is nearly full (H1). It takes nothing that needs space.
+        /// The disk is nearly full (H1), so the store accepts nothing that needs space.
         pub is_full: bool,
         /// Its disk is too slow (H2).
         pub is_slow: bool,
-        /// After so many milliseconds without a leader, a replica there has reported itself as a
-        /// [`Survivor`](crate::Survivor).
+        /// A replica on this store reports itself as a [`Survivor`](crate::Survivor) after this many milliseconds
+        /// without a leader.
         pub tells_after_ms: u64,
     }
 
@@ -59,7 +61,7 @@ wire! {
     pub struct ShardHeartbeat {
         /// The shard.
         pub shard: ShardId,
-        /// What it holds; empty for shard 0.
+        /// The shard's key range; empty for shard 0.
         pub span: Span,
         /// The version of the shard that this describes.
         pub epoch: Epoch,
@@ -75,8 +77,8 @@ wire! {
         pub load: Option<u64>,
     }
 
-    /// The state of a store at this moment, for a node that asks whether it may stop. It names only the shards of which
-    /// that node has a replica.
+    /// A store's current state, sent to a node that asks whether it may stop without costing any shard its majority. It
+    /// covers only the shards of which that node has a replica.
     #[derive(Clone, PartialEq, Eq, Default, Debug)]
     pub struct StopReport {
         /// The store is shutting down, has reserved its stop, or is asking for a reservation.
@@ -116,15 +118,16 @@ wire! {
         pub orders: Vec<Order> as AtMost<ORDERS_MAX>,
     }
 
-    /// A change that the controller's schedulers want, for the shard's leader.
+    /// A membership change or leadership transfer that the controller's schedulers request from a shard's leader; an
+    /// *operator* in PD's terms.
     ///
-    /// An order may be lost, late or repeated without harm: the leader ignores it unless the shard has exactly the
-    /// version that the order names, and then treats it like a request from an operator.
+    /// An order may be lost, delayed or duplicated without harm. The leader ignores it unless the shard has exactly the
+    /// given epoch, and then treats it like an operator's request.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Order {
         /// The shard.
         pub shard: ShardId,
-        /// The version that the shard must have.
+        /// The epoch that the shard must have.
         pub epoch: Epoch,
         /// The change: [`Manage::Change`] or [`Manage::Transfer`], never another one.
         pub wish: Manage,
@@ -135,7 +138,7 @@ wire! {
     pub struct StoreRow {
         /// Its registration.
         pub record: StoreRecord,
-        /// What it is used for.
+        /// Whether it is active, draining or removed.
         pub service: Service,
         /// Whether it is alive.
         pub state: StoreState,

@@ -1,6 +1,6 @@
 //! The flags of a [`KeyEventsSetting`](crate::KeyEventsSetting), and their letters.
 
-/// In the order in which Redis lists them. `A` stands for the first ten.
+/// The flag letters, in the order in which Redis lists them. `A` stands for the first ten.
 const LETTERS: &[u8; 14] = b"g$lshzxetdnKEm";
 const ALL: u16 = (1 << 10) - 1;
 const NEW: u16 = 1 << 10;
@@ -41,7 +41,7 @@ impl KeyEvents {
 impl std::fmt::Display for KeyEvents {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let has_all = self.0 & ALL == ALL;
-        // Beside an A, Redis does not list the n, although A does not stand for it.
+        // With an A, Redis does not list the n, although A does not include it.
         let rest = if has_all { self.0 & !ALL & !NEW } else { self.0 };
         let letters = LETTERS.iter().enumerate().filter(|(at, _)| rest & 1 << at != 0);
         let letters: String = letters.map(|(_, letter)| char::from(*letter)).collect();

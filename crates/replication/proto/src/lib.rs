@@ -1,11 +1,22 @@
-//! Wire and disk formats, versioned: what a log entry carries, what nodes say to each other, what a
-//! snapshot chunk holds.
+//! The protocol: the types and encodings of Raft log entries, of messages between nodes, and of snapshot chunks and
+//! backups.
 //!
-//! The types are plain data. Most are declared with `wire!` (in `codec`), which also writes and reads their bytes: the fields
-//! in the order of the declaration. `docs/internals/formats-wire.md` draws them.
+//! | type | what it is |
+//! | --- | --- |
+//! | [`Command`], [`Op`] | a log entry, and the write that it carries |
+//! | [`Query`] | a read, which is not logged |
+//! | [`Answer`], [`Outcome`] | the result of a write or read; whether a request was applied |
+//! | [`PeerMessage`] | everything that one store sends to another |
+//! | [`ControlCommand`], [`ControlQuery`] | writes and reads of the controller (shard 0), the counterpart of TiKV's PD |
+//! | [`ordered`] | requests on the ordered key spaces, modelled on TiKV's raw and transactional APIs |
+//! | [`Feature`] | from which cluster version on a format may be written |
 //!
-//! Decoding borrows: every `Bytes` in a decoded value is a slice of the input, so whoever keeps one for long keeps the whole
-//! input alive and should copy it instead.
+//! The types are plain data. Most are declared with `wire!` (in `codec`), which also generates their encoding: the
+//! fields in the order of the declaration. `docs/internals/formats-wire.md` draws them. Codes such as (P7) refer to
+//! `docs/internals/rules.md`.
+//!
+//! Decoding is zero-copy: every `Bytes` in a decoded value is a slice of the input. Keeping one keeps the whole input
+//! alive, so copy any that is kept for long.
 
 mod answer;
 mod backup;

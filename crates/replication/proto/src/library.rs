@@ -1,11 +1,12 @@
-//! What the interpreter finds in a library of functions, and a shard keeps beside its code.
+//! The metadata of a library of Redis functions (`FUNCTION LOAD`). The Lua interpreter extracts it, and a shard stores
+//! it with the code.
 
 use bytes::Bytes;
 
 /// A library without its code.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Library {
-    /// From the first line of the code.
+    /// The library's name, from the first line of its code.
     pub name: Bytes,
     /// The SHA-1 of the code, in hexadecimal.
     pub digest: Bytes,
@@ -13,10 +14,10 @@ pub struct Library {
     pub functions: Vec<LibraryFunction>,
 }
 
-/// What `redis.register_function` was told.
+/// A function, as registered with `redis.register_function`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LibraryFunction {
-    /// FCALL takes it in any case.
+    /// The function's name. FCALL ignores its case.
     pub name: Bytes,
     /// For FUNCTION LIST.
     pub description: Option<Bytes>,

@@ -1,6 +1,17 @@
-//! What the coordinator of transactions over shards says to a shard, and what the shard answers (rules C).
+//! Messages between the coordinator of cross-shard transactions and the participating shards (rules C). They implement
+//! two-phase locking and two-phase commit, for a *batch* of transactions at a time:
 //!
-//! Rows are named by their keys without the space, as in [`Ran`](crate::Ran).
+//! 1. [`LockSlots`]: the coordinator locks slots at each shard's leader and fetches their rows, then runs the commands
+//!    itself. Locks exist only in the leader's memory.
+//! 2. [`Prepare`] goes to each shard that the batch writes, which logs the changes. [`Release`] goes to each shard that
+//!    it has only read.
+//! 3. The coordinator commits the batch with a [`Decide`](crate::Decide) entry in its own log.
+//! 4. [`Finish`] makes each prepared shard apply or discard its changes, and unlock.
+//!
+//! `MGET` and `EXISTS` avoid locks by optimistic concurrency: the client's node sends an [`OptimisticRead`] to each
+//! shard, and then a [`ValidateRead`].
+//!
+//! Rows are named by their engine keys without the shard's prefix, as in [`Ran`](crate::Ran).
 
 use bytes::Bytes;
 use quorate_raft::{Index, Term};
@@ -11,41 +22,43 @@ use crate::codec::{DecodeError, Fixed, Reader, Wire, only, wire};
 use crate::{Answer, Outcome, Publication, SessionWrite};
 
 wire! {
-    /// The name of a batch of transactions. Each batch of a coordinator has a greater one than those before it.
+    /// Identifies a batch of transactions. A coordinator's batch ids increase.
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
     pub struct BatchId {
         /// The shard whose leader coordinates it, and whose log decides it.
         pub coordinator: ShardId,
         /// The term of that leader.
         pub term: Term,
-        /// Counts the batches of the term.
+        /// A sequence number within the term.
         pub number: u64,
     }
 
-    /// Stands for a hold as long as it is unbroken. A leader never holds for a batch again once it has let go, so the
-    /// term is enough to tell two holds of a batch apart.
+    /// A fencing token that proves that a batch's lock on a shard is still unbroken. A leader never locks for a batch
+    /// again once it has released it, so the term is enough to tell two locks of one batch apart (C3).
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct LockToken {
         /// The shard.
         pub shard: ShardId,
-        /// The term of the leader that holds.
+        /// The term of the leader that granted the lock.
         pub term: Term,
     }
 
-    /// Holds slots for a batch, and reads under the hold. What belongs to another shard is left out of the answer.
+    /// Sent by the coordinator to a shard's leader: locks slots for a batch, and reads under the lock. A batch may send
+    /// several, as it discovers further rows that it needs. Whatever belongs to another shard is left out of the
+    /// answer.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct LockSlots {
-        /// The request is routed by it.
+        /// The address by which the request is routed.
         pub at: Address,
         /// The batch.
         pub batch: BatchId,
-        /// The ticket, if the batch has one of this shard.
+        /// The batch's token for this shard, if it has one already.
         pub lock_token: Option<LockToken>,
-        /// The hold ends so long after the answer, unless it is prepared or asked for again.
+        /// The lock times out this long after the answer, unless it is prepared or requested again.
         pub silence_us_max: u64,
-        /// Whether all slots of the shard are to be held.
+        /// Whether to lock all slots of the shard.
         pub is_whole: bool,
-        /// Slots to hold, besides those that the batch has already and those of all that is asked for below.
+        /// Slots to lock, in addition to the batch's earlier ones and the slots of everything requested below.
         pub slots: Vec<u16>,
         /// Rows to read.
         pub rows: Vec<Bytes>,
@@ -53,11 +66,11 @@ wire! {
         pub ranges: Vec<RowRange>,
         /// Writes to look up in the session table, each with the slot that its answer belongs to.
         pub sessions: Vec<(u16, SessionWrite)>,
-        /// Watches to judge.
+        /// Watched keys to validate.
         pub watched: Vec<WatchedKey>,
-        /// Whether to open a view for a backup, from `at` on. That holds all slots.
+        /// Whether to open a view (engine snapshot) for a backup, from `at` on. This locks all slots.
         pub opens_view: bool,
-        /// The number under which a view is kept for [`Query::Listing`](crate::Query::Listing). That holds all slots.
+        /// Opens a view under this number, for [`Query::Listing`](crate::Query::Listing). This locks all slots.
         pub listing: Option<u64>,
     }
 
@@ -68,7 +81,7 @@ wire! {
         pub database: u8,
         /// The key.
         pub key: Bytes,
-        /// What WATCH got.
+        /// The mark that WATCH returned, which identifies the state that it saw.
         pub mark: u128,
     }
 
@@ -83,20 +96,22 @@ wire! {
         pub is_descending: bool,
         /// The most rows to read.
         pub limit: u32,
-        /// Whether keys that hold a string come with an empty one, for commands that only list keys.
+        /// Whether string values are returned as empty, for commands that only list keys.
         pub omits_strings: bool,
     }
 
-    /// The answer to a [`LockSlots`]. Once it has [`LockedSlots::BYTES_MAX`], further sessions, rows and ranges are left out.
+    /// The answer to a [`LockSlots`]. Once it reaches [`LockedSlots::BYTES_MAX`], further sessions, rows and ranges are
+    /// left out.
     #[derive(Clone, PartialEq, Debug)]
     pub struct LockedSlots {
-        /// For all further requests of the batch to this shard.
+        /// The token for all further requests of the batch to this shard.
         pub lock_token: LockToken,
-        /// The shard's span. It does not change under the ticket.
+        /// The shard's span, which does not change while the token is valid.
         pub span: Span,
         /// The shard's time.
         pub shard_ms: u64,
-        /// No collection of a held slot has ever had a higher generation.
+        /// No collection in a locked slot has ever had a higher generation (the number under which its elements are
+        /// stored).
         pub generation: u64,
         /// The rows; `None` for one that does not exist.
         pub rows: Vec<(Bytes, Option<Bytes>)>,
@@ -104,7 +119,7 @@ wire! {
         pub ranges: Vec<FetchedRange>,
         /// The writes, each with its outcome; `None` if it may run.
         pub sessions: Vec<(SessionWrite, Option<Outcome>)>,
-        /// The watches, each with its verdict: see [`Run::watched`](crate::Run::watched).
+        /// The watched keys, each with the result of its validation: see [`Run::watched`](crate::Run::watched).
         pub watched: Vec<(WatchedKey, u128)>,
         /// What [`BackupStep::Open`](crate::BackupStep::Open) answers, if a view was asked for.
         pub view: Option<Answer>,
@@ -113,9 +128,10 @@ wire! {
     /// The answer to a [`LockSlots`] from [`Feature::ShardClocks`](crate::Feature::ShardClocks) on.
     #[derive(Clone, PartialEq, Debug)]
     pub struct TimedLockedSlots {
-        /// The answer of earlier versions. Since neither type reads bytes with more or less behind it, they cannot be confused.
+        /// The answer of earlier versions. Neither type decodes with bytes missing or left over, so the two cannot be
+        /// confused.
         pub held: LockedSlots,
-        /// The leader's wall clock when the slots were held, and all their earlier writes applied.
+        /// The leader's wall clock when the slots were locked and all their earlier writes applied.
         pub wall_ms: u64 as Fixed,
     }
 
@@ -126,33 +142,36 @@ wire! {
         pub start: Bytes,
         /// Exclusive.
         pub end: Bytes,
-        /// As it was asked for.
+        /// Copied from the request.
         pub omits_strings: bool,
         /// All rows in `[start, end)`, in ascending order.
         pub rows: Vec<(Bytes, Bytes)>,
     }
 
-    /// Ends the hold on a shard that a batch has only read.
+    /// Sent by the coordinator to unlock a shard that a batch has only read. Its success proves that the lock was never
+    /// broken.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Release {
-        /// The request is routed by it.
+        /// The address by which the request is routed.
         pub at: Address,
         /// The batch.
         pub batch: BatchId,
-        /// Its ticket.
+        /// The batch's token for this shard.
         pub lock_token: LockToken,
-        /// Whether the batch writes other shards. Then a quorum confirms the leader, even if it has a lease.
+        /// Whether the batch writes other shards. If so, a quorum must confirm the leader even if it has a lease (C11).
         pub batch_writes: bool,
     }
 
-    /// What a batch writes in one shard. It is kept aside, and locks its slots, until a [`Finish`].
+    /// The first phase of two-phase commit, sent by the coordinator and logged by the shard: the batch's changes to
+    /// this shard. They are stored but not applied, and keep their slots locked across leader changes, until a
+    /// [`Finish`].
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Prepare {
-        /// The request is routed by it.
+        /// The address by which the request is routed.
         pub at: Address,
         /// The batch.
         pub batch: BatchId,
-        /// Its ticket.
+        /// The batch's token for this shard.
         pub lock_token: LockToken,
         /// Whether database 0 is emptied before the rows are written.
         pub flushes: bool,
@@ -160,11 +179,11 @@ wire! {
         pub changes: Vec<(Bytes, Option<Bytes>)>,
         /// What the batch publishes through this shard.
         pub publications: Vec<Publication>,
-        /// What the session table is to keep.
+        /// The answers to record in the shard's session table.
         pub answers: Vec<PreparedAnswer>,
         /// The highest generation that the batch has given out, or 0.
         pub generation: u64,
-        /// Whether a full store takes it (H1).
+        /// Whether the batch frees space, so that a full store accepts it (H1).
         pub frees_space: bool,
     }
 
@@ -179,37 +198,39 @@ wire! {
         pub answer: Answer,
     }
 
-    /// Ends a batch in one shard.
+    /// The second phase of two-phase commit, logged by the shard: ends a batch there.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Finish {
-        /// The request is routed by it.
+        /// The address by which the request is routed.
         pub at: Address,
         /// The batch.
         pub batch: BatchId,
-        /// Whether what is prepared is written. Otherwise it is discarded, and a hold of the batch ends too.
+        /// Whether the prepared changes are applied. Otherwise they are discarded, and any lock of the batch is
+        /// released.
         pub commits: bool,
     }
 
-    /// The first look of a read that divides by key, at the keys of one shard.
+    /// The first step of a lock-free cross-shard read (`MGET`, `EXISTS`): the client's node reads the keys of one
+    /// shard, and learns the version that it read (C12).
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct OptimisticRead {
         /// Keys of database 0. The request is routed by the first one.
         pub keys: Vec<Bytes>,
-        /// Whether each is read as by GET. Otherwise as by EXISTS.
+        /// True to read each key like GET, false like EXISTS.
         pub wants_values: bool,
     }
 
-    /// The answer to a [`OptimisticRead`].
+    /// The answer to an [`OptimisticRead`].
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct OptimisticAnswer {
-        /// For the second look.
+        /// The version that was read, for [`ValidateRead`].
         pub mark: ReadVersion,
         /// For each key its answer; `None` if it belongs to another shard, or does not fit into
         /// [`LockedSlots::BYTES_MAX`].
         pub answers: Vec<Option<Answer>>,
     }
 
-    /// The state that a [`OptimisticRead`] has read.
+    /// The state of a shard that an [`OptimisticRead`] has seen.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct ReadVersion {
         /// The shard.
@@ -220,12 +241,13 @@ wire! {
         pub index: Index,
     }
 
-    /// Asks whether slots are as a [`OptimisticRead`] has found them.
+    /// The second step of a lock-free cross-shard read, sent after all shards have answered the first: asks whether the
+    /// slots are unchanged since the [`OptimisticRead`].
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct ValidateRead {
-        /// The request is routed by the first one.
+        /// The slots that were read. The request is routed by the first one.
         pub slots: Vec<u16>,
-        /// What the first look answered.
+        /// The version from the [`OptimisticAnswer`].
         pub mark: ReadVersion,
     }
 }
@@ -244,7 +266,7 @@ impl LockSlots {
     /// The usual [`LockSlots::silence_us_max`].
     pub const SILENCE_US_MAX: u64 = 500_000;
 
-    /// One that asks for nothing. With a ticket, it keeps the hold from timing out.
+    /// A request that locks and reads nothing. With a token, it keeps the lock from timing out.
     #[must_use]
     pub fn new(at: Address, batch: BatchId, lock_token: Option<LockToken>) -> Self {
         Self {
@@ -265,15 +287,16 @@ impl LockSlots {
 }
 
 impl LockedSlots {
-    /// The bytes of rows in an answer, unless it has only one.
+    /// The limit on the bytes of rows in an answer, unless it has only one row.
     pub const BYTES_MAX: usize = 4 << 20;
 }
 
-/// These contain answers. As variants of [`Answer`] they could be nested without bound, so they travel as its bytes.
+/// Implements transport inside an [`Answer::Bulk`]. These types contain answers, so as variants of [`Answer`] they
+/// could be nested without bound.
 macro_rules! in_bulk {
     ($($type:ident),+) => {$(
         impl $type {
-            /// Its bytes.
+            /// Encodes the value.
             #[must_use]
             pub fn encode(&self) -> Vec<u8> {
                 let mut out = Vec::new();
@@ -281,7 +304,7 @@ macro_rules! in_bulk {
                 out
             }
 
-            /// Reads them.
+            /// Decodes the value.
             ///
             /// # Errors
             ///
@@ -290,13 +313,13 @@ macro_rules! in_bulk {
                 only(Reader::new(source), stringify!($type))
             }
 
-            /// The answer that carries it.
+            /// Wraps the value in an answer.
             #[must_use]
             pub fn to_answer(&self) -> Answer {
                 Answer::Bulk(self.encode().into())
             }
 
-            /// What an answer carries; `None` for a refusal.
+            /// Extracts the value from an answer; `None` for a refusal.
             #[must_use]
             pub fn of(answer: &Answer) -> Option<Self> {
                 let Answer::Bulk(bytes) = answer else { return None };
@@ -312,7 +335,7 @@ in_bulk!(LockedSlots, TimedLockedSlots, OptimisticAnswer);
 const ROW_VERSION: u8 = 1;
 
 impl Prepare {
-    /// The bytes of its row, version first.
+    /// Encodes the row under which a shard stores this, version first.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![ROW_VERSION];
@@ -320,7 +343,7 @@ impl Prepare {
         out
     }
 
-    /// Reads its row.
+    /// Decodes the stored row.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! The members of a shard, and changes of them.
+//! The members and epoch of a shard, and requests to change them.
 
 use quorate_raft::{ReplicaId, Term};
 use quorate_request::{Address, Span};
@@ -7,12 +7,12 @@ use quorate_storage::{ShardId, StoreId};
 use crate::codec::{Fixed, wire};
 
 wire! {
-    /// Version of a shard. Membership changes raise the first number, splits and merges the second.
+    /// The version of a shard, like TiKV's region epoch. It detects requests that were made for an outdated state.
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
     pub struct Epoch {
         /// Raised by membership changes.
         pub conf_ver: u64,
-        /// Raised by splits and merges.
+        /// Raised by splits.
         pub version: u64,
     }
 
@@ -21,7 +21,7 @@ wire! {
     pub struct ShardMember {
         /// The replica.
         pub replica: ReplicaId,
-        /// Where it is.
+        /// The store that holds it.
         pub store: StoreId,
         /// Its role in the configuration.
         pub role: MemberRole,
@@ -71,13 +71,13 @@ wire! {
     /// Ids for a new shard and its replicas. They are never used again.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct SplitIds {
-        /// The shard's id.
+        /// The new shard's id.
         pub child: ShardId,
         /// The ids of its replicas, one for each voter of the shard that is split.
         pub replicas: Vec<ReplicaId>,
     }
 
-    /// A request to change a shard's replicas, for its leader.
+    /// An administrative request to a shard's leader, from an operator or the controller's schedulers.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum Manage {
         /// Moves replicas to other stores. Answers Ok once the shard's log has the request; the change itself takes
@@ -88,7 +88,8 @@ wire! {
             /// Stores whose replica is removed.
             remove: Vec<StoreId>,
         } = 1,
-        /// Returns to the voters before the change under way (M2). Answers Ok at the same point.
+        /// Aborts the change in progress, and returns to the previous voters (M2). Answers Ok once the shard's log has
+        /// the request.
         Abort = 2,
         /// Splits the shard in two. Answers Ok once that is done.
         Split {
@@ -106,12 +107,12 @@ wire! {
         } = 3,
     }
 
-    /// A shard as one store knows it, for a store that may know less.
+    /// One store's knowledge of a shard, sent to a store whose knowledge may be out of date.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct ShardInfo {
         /// The shard.
         pub shard: ShardId,
-        /// What it holds; empty for shard 0.
+        /// The shard's key range; empty for shard 0.
         pub span: Span,
         /// The version of the shard that this describes.
         pub epoch: Epoch,

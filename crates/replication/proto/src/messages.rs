@@ -1,11 +1,12 @@
-//! Messages between nodes, which delimit themselves: a frame holds many in a row. So do the pairs of a snapshot chunk.
+//! Encoding and decoding of sequences of self-delimiting values: the messages in a transport frame, and the key-value
+//! pairs in a snapshot chunk.
 
 use bytes::Bytes;
 
 use crate::codec::{DecodeError, Reader, Wire, only, put_bytes};
 use crate::{NodeMessage, PeerMessage};
 
-/// A buffer with values one behind the other.
+/// A cursor over consecutive encoded values.
 #[derive(Clone, Debug)]
 pub(crate) struct Row {
     pub(crate) source: Bytes,
@@ -45,7 +46,7 @@ macro_rules! messages {
                 only(Reader::new(&source), $what)
             }
 
-            /// Reads messages that were encoded one behind the other.
+            /// Decodes consecutive messages.
             #[must_use]
             pub fn decode_all(source: Bytes) -> $messages {
                 $messages(Row { source, at: 0 })
@@ -69,7 +70,7 @@ macro_rules! messages {
 messages!(PeerMessage, PeerMessages, "peer message");
 messages!(NodeMessage, NodeMessages, "node message");
 
-/// Appends a pair: the key's length as a varint, the key, the same of the value.
+/// Appends a key and a value, each preceded by its length as a varint.
 pub fn encode_pair(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     put_bytes(out, key);
     put_bytes(out, value);
@@ -98,7 +99,7 @@ pub fn encode_element(out: &mut Vec<u8>, element: &[u8]) {
     put_bytes(out, element);
 }
 
-/// Reads what [`encode_element`] wrote, one behind the other; the elements are slices of `source`.
+/// Decodes consecutive elements written by [`encode_element`]. They are slices of `source`.
 pub fn decode_elements(source: Bytes) -> impl Iterator<Item = Result<Bytes, DecodeError>> {
     let mut row = Row { source, at: 0 };
     std::iter::from_fn(move || row.next("element"))

@@ -1,4 +1,4 @@
-//! Messages between the members of a `quorate-node` group.
+//! Messages between the members of a `quorate-node` group, the embeddable replicated log. The store does not use them.
 
 use bytes::Bytes;
 use quorate_raft::{Message, SnapshotMeta, Term};
@@ -9,11 +9,11 @@ wire! {
     /// A message between two members of one replicated log.
     #[derive(Clone, PartialEq, Debug)]
     pub enum NodeMessage {
-        /// Consensus traffic. Snapshots are never in it: they are sent in chunks.
+        /// A Raft message. Snapshots never travel this way: they are sent in chunks.
         Raft(Message) = 1,
-        /// A piece of a snapshot (bulk connection).
+        /// A piece of a snapshot, from the leader to a follower that needs one (bulk connection).
         SnapshotChunk(NodeSnapshotChunk) = 2,
-        /// How much of a snapshot has arrived (bulk connection).
+        /// The follower's reply to a chunk: how much of the snapshot has arrived (bulk connection).
         SnapshotAck(NodeSnapshotAck) = 3,
         /// The receiver was removed from the group and must stop. Sent by a member that has applied the removal (M4).
         Removed = 4,

@@ -1,4 +1,8 @@
-//! Writes on keys: what a client asks, and what the log carries.
+//! The operations in a shard's Raft log.
+//!
+//! Most are client writes, which the client's node sends to the shard's leader, and the leader proposes. Others are the
+//! leader's own background work, such as expiry and garbage collection, or steps of a cross-shard transaction. Applying
+//! an operation is deterministic, and yields an [`Answer`](crate::Answer).
 
 use bytes::Bytes;
 use quorate_raft::ReplicaId;
@@ -15,9 +19,9 @@ use crate::{
     SetCondition, SetExpiry,
 };
 
-/// What the bytes of an [`Op::Split`] begin with.
+/// The tag byte of [`Op::Split`].
 pub(crate) const TAG_SPLIT: u8 = 16;
-/// What the bytes of an [`Op::Run`] begin with.
+/// The tag byte of [`Op::Run`].
 const TAG_RUN: u8 = 19;
 const TAG_SWEEP_ELEMENTS: u8 = 20;
 const TAG_RUN_IN: u8 = 21;
@@ -26,7 +30,7 @@ const TAG_SWEEP_DATABASES: u8 = 23;
 pub(crate) const TAG_SETS: u8 = 120;
 
 wire! {
-    /// A write on the keys of one shard.
+    /// A write to one shard.
     #[derive(Clone, PartialEq, Debug)]
     pub enum Op {
         /// SET and similar commands. Answers Ok, or Nil if the condition failed. With `get`, answers the old value or
@@ -43,27 +47,29 @@ wire! {
             /// Answer the old value instead of Ok.
             get: bool,
         } = 1 by set,
-        /// Plain SETs of any slots of the shard. Answers Ok. Proposed by the shard's leader only.
+        /// A batch of unconditional SETs, of any slots of the shard, that share one entry. Answers Ok. Proposed by the
+        /// shard's leader only, for its fast path.
         Sets {
-            /// The highest of their slots, which a split takes away first.
+            /// The highest of their slots. A split gives away the upper slots, so this shows whether all are still in
+            /// the shard.
             last_slot: u16,
             /// The SETs.
             sets: Sets,
         } = TAG_SETS by sets,
-        /// Answers the new length.
+        /// APPEND. Answers the new length.
         Append {
             /// The key.
             key: Bytes,
             /// What is appended.
             value: Bytes,
         } = 2,
-        /// Answers the new length; pads with zeros. An empty value changes nothing.
+        /// SETRANGE. Pads with zeros, and answers the new length. An empty value changes nothing.
         SetRange {
             /// The key.
             key: Bytes,
-            /// Where, in bytes.
+            /// The offset in bytes.
             offset: u64,
-            /// What.
+            /// The bytes to write there.
             value: Bytes,
         } = 3,
         /// INCR and similar commands. Answers the new value.
@@ -80,7 +86,7 @@ wire! {
             /// What is added; finite.
             delta: f64,
         } = 5,
-        /// Answers the old value or Nil.
+        /// GETDEL. Answers the old value or Nil.
         GetDelete {
             /// The key.
             key: Bytes,
@@ -92,12 +98,13 @@ wire! {
             /// The new deadline.
             expiry: Option<Expiry>,
         } = 7,
-        /// Answers 1 if the key existed, else 0.
+        /// DEL of one key. Answers 1 if the key existed, else 0.
         Delete {
             /// The key.
             key: Bytes,
         } = 8,
-        /// Answers 1 if the deadline was set (or the key deleted, being past it), else 0.
+        /// EXPIRE and similar commands. Answers 1 if the deadline was set, or the key deleted because it has passed;
+        /// else 0.
         Expire {
             /// The key.
             key: Bytes,
@@ -106,12 +113,12 @@ wire! {
             /// When it takes effect.
             condition: ExpireCondition,
         } = 9,
-        /// Answers 1 if a deadline was removed, else 0.
+        /// PERSIST. Answers 1 if a deadline was removed, else 0.
         Persist {
             /// The key.
             key: Bytes,
         } = 10,
-        /// Sets all keys if none of them exists. Answers 1 if it did, else 0. All keys have the same slot.
+        /// MSETNX. Sets all keys if none of them exists. Answers 1 if it did, else 0. All keys have the same slot.
         SetAllIfAbsent {
             /// Keys and values.
             pairs: Vec<(Bytes, Bytes)>,
@@ -128,102 +135,112 @@ wire! {
             /// The deadline.
             expiry: SetExpiry,
         } = 18 by compare_and_set,
-        /// Settles the write that has the same session and number as this command: if it has not run, it never will.
-        /// Answers what the write answered, or [`Answer::NeverRuns`](crate::Answer::NeverRuns).
+        /// Resolves the unknown outcome of the write with the same session and number as this command: if it has not
+        /// run, it never will. Sent for `ONCE STATUS`, and by a node for writes that it has forwarded. Answers what the
+        /// write answered, or [`Answer::NeverRuns`](crate::Answer::NeverRuns).
         Settle {
             /// The key of that write.
             key: Bytes,
         } = 17,
         /// Removes every key of the shard. Answers Ok.
         Flush = 12,
-        /// Removes keys whose deadline has passed by the shard's time (T3). Answers the number removed.
+        /// Active expiry: the leader removes keys whose deadline has passed by the shard's time (T3). Answers the
+        /// number removed.
         Sweep {
             /// Deadline and key, as the expiry index holds them.
             due: Vec<(u64, Bytes)> as Fixed,
         } = 13,
-        /// Advances the shard's time (T2). Answers Ok.
+        /// Changes nothing except the shard's time (T2). Answers Ok.
         Noop = 14,
-        /// Forgets sessions (S3). Answers how many there were.
+        /// The leader drops old sessions from the session table, to bound its size (S3). Answers how many there were.
         ExpireSessions {
-            /// Their ids.
+            /// The sessions' ids.
             clients: Vec<u128>,
         } = 15,
         /// A command of the controller, for shard 0 only.
         Control(Box<ControlCommand>) = 32,
         /// A write on ordered keys.
         Ordered(Box<OrderedWrite>) = 48,
-        /// As [`Op::ForgetSessions`], for the ordered shard that has this address. Answers the key to go on at, or Nil
-        /// behind the last shard.
+        /// Like [`Op::ForgetSessions`], for the ordered shard that has this address. Answers the key at which to
+        /// continue, or Nil after the last shard.
         ForgetSessionsAt(Address) = 49,
-        /// Runs commands on keys. Answers with their replies.
+        /// Runs Redis commands on keys of database 0. This is how most commands are logged. Answers with their replies.
         Run(Box<Run>) = TAG_RUN,
-        /// Removes some elements of a large collection that is gone. Answers how many.
+        /// Garbage collection: the leader removes some elements of a large collection that was deleted. Answers how
+        /// many.
         SweepElements {
             /// The slot of its key.
             slot: u16,
-            /// The number under which its elements lie.
+            /// The collection's generation: the number under which its elements are stored.
             generation: u64,
         } = TAG_SWEEP_ELEMENTS,
-        /// Runs commands on keys of a database from 1 on. Answers with their replies.
+        /// Like [`Op::Run`], for one of the databases 1 to 15.
         RunIn(Box<RunIn>) = TAG_RUN_IN,
-        /// Removes every key of the databases from 1 on. Answers Ok.
+        /// Removes every key of the databases 1 to 15. Answers Ok.
         FlushDatabases = TAG_FLUSH_DATABASES,
-        /// Removes some keys of the databases from 1 on whose deadline has passed, and some rows of what is gone. Answers how
-        /// many.
+        /// Expiry and garbage collection for the databases 1 to 15: the leader removes some expired keys, and some rows
+        /// of deleted data. Answers how many.
         SweepDatabases {
-            /// The time by which deadlines have passed.
+            /// Deadlines up to this time have passed.
             until_ms: u64,
-            /// The first entry of their expiry index, without kind and space, if it is due.
+            /// The first entry of these databases' expiry index, without its kind and prefix, if it is due.
             due_from: Option<Bytes>,
-            /// Generations that are gone.
+            /// Generations whose rows await garbage collection.
             buried: Vec<u64>,
         } = TAG_SWEEP_DATABASES,
-        /// Writes keys of a backup: the first of these [`Record`](crate::Record)s, as far as they lie in the shard and from
-        /// `slot` on. Answers how many.
+        /// Sent by a restore. Writes the leading [`Record`](crate::Record)s of a page, as far as they belong to the
+        /// shard's slots from `slot` on. Answers how many.
         Load {
             /// The slot of the first record.
             slot: u16,
             /// A page of records.
             records: Bytes,
         } = 24,
-        /// Forgets the sessions that were opened until now, also those that the shard has never seen (B2). Answers `slot` if
-        /// some are left for another such entry, and otherwise the slot behind the shard's last one.
+        /// Sent before and after a restore. Invalidates all sessions opened until now, even those that the shard has
+        /// never seen (B2). Answers `slot` if another such entry is needed, and otherwise the slot after the shard's
+        /// last.
         ForgetSessions {
             /// A slot of the shard.
             slot: u16,
         } = 25,
-        /// What commands with scripts have done, which the leader has run. Answers their reply. Proposed by the shard's leader
-        /// only.
+        /// The effects of scripts, which only the leader runs (effects replication). Answers their reply. Proposed by
+        /// the shard's leader only.
         Ran(Box<Ran>) = 26,
-        /// Counts some more of the keys that the shard had before it kept counts. Answers Ok.
+        /// The leader backfills the key statistics: counts some more of the keys written before the shard kept them.
+        /// Answers Ok.
         CountKeys = 104,
-        /// Puts aside what a batch writes. Answers Ok, or Nil if its hold is broken.
+        /// Two-phase commit, first phase: stores a cross-shard batch's changes without applying them. Answers Ok, or
+        /// Nil if the batch's lock was broken.
         Prepare(Box<Prepare>) = 64,
-        /// Writes or discards what a batch has prepared, if that is still there. Answers Ok.
+        /// Two-phase commit, second phase: applies or discards the prepared changes, if they are still there. Answers
+        /// Ok.
         Finish(Box<Finish>) = 65,
-        /// A transaction for the coordinator. It never goes into a log.
+        /// A writing transaction, on its way to the coordinator. It is never logged.
         CrossShard(Box<CrossShard>) = 72,
-        /// Commits a batch, or forgets decisions. Answers Ok. Proposed by the coordinator only.
+        /// Commits a cross-shard batch, or drops old decisions. Answers Ok. Proposed by the coordinator only, in its
+        /// own log.
         Decide(Box<Decide>) = 73,
         /// Splits the shard in two. Answers Ok. Proposed by the shard's leader only.
         Split(Box<Split>) = TAG_SPLIT,
-        /// [`Op::Settle`] for a write at this address of an ordered key space, or of a database.
+        /// Like [`Op::Settle`], for a write at this address of an ordered key space or of a database.
         SettleAt(Address) = 56,
-        /// Records how far the shard has converted its large keys. From the first one on it creates their new forms. Answers Ok.
+        /// The leader records how far it has converted the shard's large keys to their new encodings. From the first
+        /// such entry on, the shard writes the new encodings. Answers Ok.
         Walked {
-            /// The pass over the keys that this is about.
+            /// The number of the pass over all keys.
             pass: u64,
-            /// The row, without its space, at which the pass goes on; `None` at its end.
+            /// The row, without the shard's prefix, at which the pass continues; `None` at its end.
             next: Option<Bytes>,
         } = 100,
-        /// Converts a large key, or a part of it, if it has an old form. Answers Ok.
+        /// The leader converts a large key, or a part of it, if it has an old encoding. Answers Ok.
         Convert {
             /// Its database.
             database: u8,
             /// The key.
             key: Bytes,
         } = 101,
-        /// Publishes [`Publication::Overdue`]. Answers Ok. Proposed by the shard's leader only.
+        /// Declares that a store is too slow to acknowledge published messages, by publishing [`Publication::Overdue`]
+        /// (E10). Answers Ok. Proposed by the shard's leader only.
         Overdue(StoreId) = 180,
         /// [`Op::Decide`] for a batch with messages or events, which this entry publishes in their order.
         DecideAndPublish {
@@ -234,23 +251,24 @@ wire! {
         } = 181,
     }
 
-    /// Commands as clients send them, which run one behind the other with nothing between them.
+    /// Redis commands as the client sent them, which run in order and atomically.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Run {
-        /// The keys that they name. All have the same slot.
+        /// The keys that the commands name. In a request to a shard, all have the same slot.
         pub keys: Vec<Bytes>,
         /// Each command with its arguments.
         pub commands: Vec<Vec<Bytes>>,
-        /// They are a transaction: the answer is an array of the replies.
+        /// Whether they come from MULTI and EXEC. The answer is then an array of the replies.
         pub is_transaction: bool,
-        /// The watched keys. On the way to the leader each has the mark that WATCH got. In an entry it has the leader's
-        /// verdict: nothing runs unless that is the key's fingerprint.
+        /// The watched keys. On the way to the leader, each has the mark that WATCH returned. The leader validates it,
+        /// and logs its result instead: the commands run only if that equals the key's fingerprint.
         pub watched: Vec<(Bytes, u128)>,
-        /// What a command picks at random follows from it.
+        /// Seeds all random choices of the commands, so that every replica makes the same ones.
         pub seed: u64 as Fixed,
     }
 
-    /// Commands on keys of one of the databases from 1 on, which lie together in the shard that has slot 0.
+    /// Commands on keys of one of the databases 1 to 15. These are stored in the shard that has slot 0, unless they
+    /// have a dedicated shard.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct RunIn {
         /// The database.
@@ -259,16 +277,17 @@ wire! {
         pub run: Run,
     }
 
-    /// The effects of commands that the leader has run on the state behind all entries before this one.
+    /// The effects of commands with scripts. The leader ran them on the state after all earlier entries, and replicas
+    /// only write the resulting rows.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Ran {
         /// The slot by which they were routed.
         pub slot: u16,
-        /// Rows, by their keys without the space, in the order in which they are written. `None` removes one.
+        /// The changed rows in write order, by their engine keys without the shard's prefix. `None` deletes.
         pub changes: Vec<(Bytes, Option<Bytes>)>,
-        /// What they publish.
+        /// The messages and keyspace events to publish.
         pub publications: Vec<Publication>,
-        /// What they reply.
+        /// The reply for the client.
         pub reply: Reply,
     }
 
@@ -281,8 +300,7 @@ wire! {
         pub child: ShardId,
         /// Its replicas, one on each store with a voter of the shard, sorted by replica.
         pub replicas: Vec<(ReplicaId, StoreId)>,
-        /// The version of the shard when the leader proposed the split. If it has changed since, the shard is not
-        /// split.
+        /// The shard's epoch when the leader proposed the split. If it has changed since, the entry does nothing.
         pub epoch: Epoch,
     }
 
@@ -305,7 +323,7 @@ wire! {
 }
 
 impl Op {
-    /// The writes that it stands for: those of an [`Op::Sets`], or itself.
+    /// Splits an [`Op::Sets`] into its single writes. Any other operation yields itself.
     #[must_use]
     pub fn unbundled(self) -> Vec<Op> {
         match self {
@@ -341,7 +359,7 @@ impl Op {
         }
     }
 
-    /// The feature without which a cluster must not have it.
+    /// The feature that the cluster needs before this operation may be proposed.
     #[must_use]
     #[inline]
     pub fn feature(&self) -> Option<Feature> {
@@ -366,7 +384,8 @@ impl Op {
         }
     }
 
-    /// The keys of Redis that it names, in order. A command on the whole shard names none, and neither does [`Op::Sets`].
+    /// The Redis keys that the operation names, in order. Operations on a whole shard name none, and neither does
+    /// [`Op::Sets`].
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let keys: &[Bytes] = match self {
             Op::Run(run) => &run.keys,
@@ -422,7 +441,7 @@ impl Op {
 }
 
 impl Run {
-    /// The request that runs these commands in a database. One that `writes` goes through the log.
+    /// Wraps the commands as a request for a database: a write, which goes through the log, or else a read.
     #[must_use]
     pub fn into_body(self, database: u8, writes: bool) -> ForwardBody {
         match (database, writes) {

@@ -1,4 +1,5 @@
-//! Messages between nodes.
+//! Messages between stores: Raft traffic, forwarded client requests, snapshot transfers, and cluster management. Any
+//! message may be lost when a connection breaks.
 
 use bytes::Bytes;
 use quorate_raft::{Index, Message, ReplicaId, SnapshotMeta};
@@ -17,13 +18,14 @@ wire! {
     /// A message on a peer connection.
     #[derive(Clone, PartialEq, Debug)]
     pub enum PeerMessage {
-        /// Consensus traffic of one shard.
+        /// A Raft message between two replicas of one shard.
         Raft(RaftEnvelope) = 1,
-        /// A request for a shard that the receiver leads.
+        /// A client's request, which its node forwards to the store that it believes to lead the shard.
         Request(Request) = 2,
         /// The answer to a [`PeerMessage::Request`].
         Response(Response) = 3,
-        /// A piece of a snapshot (bulk connection).
+        /// A piece of a Raft snapshot, for a replica that needs entries which the leader's log has dropped (bulk
+        /// connection).
         SnapshotChunk(SnapshotChunk) = 4,
         /// The acknowledgement of a [`PeerMessage::SnapshotChunk`].
         SnapshotAck(SnapshotAck) = 5,
@@ -31,11 +33,12 @@ wire! {
         SnapshotRequest(SnapshotRequest) = 13,
         /// The progress of a [`PeerMessage::SnapshotRequest`].
         SnapshotReport(SnapshotReport) = 14,
-        /// A quarantined replica asks for another's term (P3).
+        /// A quarantined replica, whose log is corrupt and may have lost votes, asks another replica for its term (P3).
         TermQuery(TermQuery) = 6,
         /// The answer to a [`PeerMessage::TermQuery`].
         TermAnswer(TermAnswer) = 7,
-        /// The state of the sender's disk (H1).
+        /// The state of the sender's disk, by which leaders decide whether to accept writes and where to transfer
+        /// leadership (H1).
         StoreHealth(StoreHealth) = 8,
         /// The members of a shard, as the sender knows them. Leaders send it to stores without a replica, and any
         /// store sends it when asked. A replica that it does not name was removed (M4).
@@ -45,42 +48,45 @@ wire! {
             /// The shard.
             shard: ShardId,
         } = 10,
-        /// The state of the sender and of the shards that it leads, for the controller's leader.
+        /// A store's periodic report to the controller's leader, about itself and the shards that it leads.
         Heartbeat(Box<Heartbeat>) = 11,
         /// The answer to a [`PeerMessage::Heartbeat`].
         HeartbeatAnswer(HeartbeatAnswer) = 12,
-        /// The sender's replicas that hear no leader, for the controller's leader.
+        /// A store reports its replicas that hear no leader to the controller's leader, which needs this to plan an
+        /// unsafe recovery.
         Survivors(Vec<Survivor> as AtMost<SURVIVORS_MAX>) = 15,
         /// The controller's leader tells the receiver that its replica continues alone, because the shard lost its
         /// majority.
         Recover(Box<Recovery>) = 16,
-        /// [`PeerMessage::Recover`] for the shard of slot 0, when databases have left it. The survivor may have missed that.
+        /// Replaces [`PeerMessage::Recover`] for the shard of slot 0 if some databases have moved to dedicated shards,
+        /// which the survivor may have missed.
         RecoverWithout {
             /// The recovery.
             recovery: Box<Recovery>,
-            /// The bits of the [`UnsplittableSet`](crate::UnsplittableSet) that have shards of their own.
+            /// The databases with dedicated shards, as the bits of an [`UnsplittableSet`](crate::UnsplittableSet).
             databases: u16,
         } = 140,
         /// The controller's leader tells the receiver to create its replica of a new key space.
         FirstRegion(Box<FirstRegion>) = 56,
-        /// What the sender knows of [`ControlCommand::SetAtomic`](crate::ControlCommand::SetAtomic).
+        /// Spreads the setting of [`ControlCommand::SetAtomic`](crate::ControlCommand::SetAtomic), as the sender knows
+        /// it.
         Atomic(bool) = 88,
-        /// About the cluster's users.
+        /// Distributes the ACL users among the stores.
         Users(Box<UsersMessage>) = 17,
-        /// About publish/subscribe.
+        /// Publish/subscribe and the invalidation of client-side caches.
         PubSub(Box<PubSubMessage>) = 18,
-        /// A [`PeerMessage::Request`] for a read whose client has little room for the answer.
+        /// Replaces [`PeerMessage::Request`] for a read whose client has little buffer space left, as backpressure.
         LimitedRead {
             /// The leader sends [`Outcome::TooLong`] in place of a longer answer.
             bytes_max: u32,
             /// The read.
             request: Request,
         } = 19,
-        /// About the connections of clients.
+        /// Queries about the receiver's client connections, and their responses.
         Clients(Box<ClientsMessage>) = 20,
-        /// Stands in for the heartbeats of shards that sleep.
+        /// Stands in for the Raft heartbeats of hibernating shards.
         CoalescedHeartbeat(CoalescedHeartbeat) = 110,
-        /// Of a connection between two stores through a third one. The transport takes it, so no store gets it.
+        /// Traffic that is relayed through a third store. The transport handles it; it never reaches the store.
         Circuit(Box<CircuitMessage>) = 160,
     }
 
@@ -103,19 +109,20 @@ wire! {
         pub id: u64,
         /// The shard that the sender routed it to.
         pub shard: ShardId,
-        /// The sender's view of that shard.
+        /// The shard's epoch as the sender knows it. An outdated one may get [`Outcome::StaleEpoch`].
         pub epoch: Epoch,
         /// Milliseconds until the client stops waiting.
         pub timeout_ms: u32,
-        /// For reads: earlier requests of the same client connection are under way here, and must be answered first.
+        /// Earlier requests of the same client connection are in flight to the receiver. This one must not overtake
+        /// them, and if it is a read, they must be answered first.
         pub in_order: bool,
-        /// Identity for exactly-once.
+        /// A write's identity for exactly-once execution, which makes it safe to resend.
         pub session: Option<Session>,
         /// What is asked.
         pub body: ForwardBody,
     }
 
-    /// What is forwarded.
+    /// The body of a request to a shard's leader.
     #[derive(Clone, PartialEq, Debug)]
     pub enum ForwardBody {
         /// A write.
@@ -135,7 +142,7 @@ wire! {
         pub outcome: Outcome,
     }
 
-    /// The outcome of a request (O): done, certainly not applied, or unknown.
+    /// The outcome of a request: done, certainly not applied, or unknown (rules O).
     #[derive(Clone, PartialEq, Debug)]
     pub enum Outcome {
         /// Applied, or read.
@@ -152,9 +159,9 @@ wire! {
             /// The shards that serve the request's keys now, as far as the answering store knows.
             shards: Vec<ShardInfo>,
         } = 3,
-        /// Not proposed, for another reason. The sender may try again. Not applied.
+        /// Not proposed, because the leader cannot take it at present. The sender may retry. Not applied.
         Busy = 4,
-        /// Another term's entry is committed at its index (O1). Not applied.
+        /// The write was proposed, but an entry of another term was committed at its index (O1). Not applied.
         Superseded = 5,
         /// Not proposed: a disk that it needs is nearly full (H1). Not applied.
         DiskFull = 7,
@@ -162,16 +169,18 @@ wire! {
         Session(SessionRefusal) = 8,
         /// May or may not be applied, now or later.
         Unknown(UnknownReason) = 6,
-        /// The answer to a [`PeerMessage::LimitedRead`] would have so many bytes.
+        /// The answer to a [`PeerMessage::LimitedRead`] exceeds its limit, and would have this many bytes.
         TooLong(u32) = 9,
-        /// A script needs more than its slot, so it is for the coordinator. Not applied, and not recorded in its session.
+        /// A script needs keys outside its slot, so it must be resent to the coordinator. Not applied, and not recorded
+        /// in its session.
         LeavesSlot = 72,
         /// The leader or the coordinator could not run it before its deadline. Not applied.
         Late {
-            /// The shard that it needs, if that does not answer.
+            /// The shard that it was waiting for, if that shard does not answer.
             silent: Option<ShardId>,
         } = 73,
-        /// The leader is at work on a long command, and another response follows. The request gets so many more milliseconds.
+        /// Not final: the leader is working on a long command, and another response follows. Extends the request's
+        /// deadline by this many milliseconds (A5).
         Working(u32) = 127,
     }
 }
@@ -188,7 +197,7 @@ wire! {
         ConnectionLost = 2,
         /// The leader is stopping.
         ShuttingDown = 3,
-        /// The replica moved past the entry by a snapshot.
+        /// The replica skipped the entry by installing a snapshot.
         Snapshot = 4,
         /// Another store leads now, and the one that received the request has not answered.
         LeaderChanged = 6,
@@ -198,7 +207,7 @@ wire! {
         /// The shard has forgotten the session, or this write of it (S3). If the write ran, its answer is gone. It
         /// does not run now.
         Forgotten = 5,
-        /// The replica was removed before it knew the entry's fate.
+        /// The replica was removed before it learned whether the entry was committed.
         Removed = 16,
         /// The leader had no memory left for the answer. Only clients see this reason, as with `NoLeader`.
         NoRoom = 96,
@@ -211,7 +220,7 @@ wire! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     #[non_exhaustive]
     pub enum SessionRefusal {
-        /// The session was opened later than the shard's time by more than the bound (S1).
+        /// The session's opening time is too far ahead of the shard's time (S1).
         FromFuture = 1,
         /// Another command ran under the same identity (S4).
         OtherCommand = 2,
@@ -221,26 +230,26 @@ wire! {
 }
 
 wire! {
-    /// Describes a snapshot that is being sent.
+    /// The metadata of a Raft snapshot that is being sent.
     #[derive(Clone, PartialEq, Debug)]
     pub struct SnapshotHeader {
-        /// Position and members.
+        /// The snapshot's index, term and Raft configuration.
         pub meta: SnapshotMeta,
-        /// The term of the leader for which it is sent.
+        /// The term of the leader on whose behalf it is sent.
         pub term: quorate_raft::Term,
         /// That leader: the sender, or the replica that asked the sender for it ([`SnapshotRequest`]).
         pub leader: ReplicaId,
         /// The shard's epoch.
         pub epoch: Epoch,
-        /// What the shard holds; empty for shard 0.
+        /// The shard's key range; empty for shard 0.
         pub span: Span,
         /// The shard's time (T1).
         pub stamp_ms: u64 as Fixed,
-        /// Who holds the shard.
+        /// The shard's replicas and their stores.
         pub membership: Membership,
     }
 
-    /// A piece of a snapshot.
+    /// A piece of a Raft snapshot, sent by the leader or by a follower on its behalf.
     #[derive(Clone, PartialEq, Debug)]
     pub struct SnapshotChunk {
         /// The shard.
@@ -249,13 +258,14 @@ wire! {
         pub from: ReplicaId,
         /// Receiving replica.
         pub to: ReplicaId,
-        /// Unique per sending process.
+        /// Identifies the transfer. Unique per sending process.
         pub id: u64,
         /// Counted from 0, without gaps.
         pub seq: u32,
         /// Repeated in every chunk.
         pub header: SnapshotHeader,
-        /// Key-value pairs in ascending order (see `encode_pairs`); keys relative to the shard's space.
+        /// Key-value pairs in ascending order, written by [`encode_pair`](crate::encode_pair). The keys lack the
+        /// shard's prefix in the engine.
         pub pairs: Bytes,
         /// CRC32C of `pairs`.
         pub crc: u32 as Fixed,
@@ -263,7 +273,7 @@ wire! {
         pub last: bool,
     }
 
-    /// The receiver's progress.
+    /// The receiver's reply to a [`SnapshotChunk`].
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct SnapshotAck {
         /// The shard.
@@ -299,7 +309,7 @@ wire! {
         pub index: Index,
     }
 
-    /// The progress of a snapshot that a leader asked for.
+    /// A follower's report to the leader on a snapshot that it was asked to send.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct SnapshotReport {
         /// The shard.
@@ -319,7 +329,7 @@ wire! {
     /// The progress of a snapshot.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum SnapshotState {
-        /// It is being sent. Repeated now and then.
+        /// The snapshot is being sent. Repeated periodically, to show that the sender is alive.
         Feeding = 1,
         /// Every chunk was acknowledged.
         Delivered = 2,
@@ -327,8 +337,9 @@ wire! {
         Refused = 3,
     }
 
-    /// A quarantined replica asks another for its term (P3, ADR 0004). The query uses the connection of consensus
-    /// messages. So no message of an earlier process of the asking store can arrive behind it.
+    /// A quarantined replica asks another for its term, to learn an upper bound on the votes that it may have lost (P3,
+    /// ADR 0004). The query travels on the Raft channel, so no message from an earlier process of the asking store can
+    /// arrive after it.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct TermQuery {
         /// The shard.

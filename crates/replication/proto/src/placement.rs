@@ -1,4 +1,5 @@
-//! Which group of stores holds which shard.
+//! Placement: which group of stores is to hold which shard. Operators change it with join, leave and move commands, as
+//! in the shard controller of MIT 6.5840, and the controller's schedulers move replicas to match.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -60,10 +61,10 @@ wire! {
         } = 5,
     }
 
-    /// A shard's place in a [`Config`].
+    /// A shard's entry in a [`Config`].
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Place {
-        /// What the shard holds.
+        /// The shard's key range.
         pub span: Span,
         /// The group that is to hold the shard; none while there are no groups.
         pub group: Option<GroupId>,
@@ -106,7 +107,7 @@ impl Config {
 }
 
 wire! {
-    /// A shard that would change its group.
+    /// One result of a dry run: a shard that would change its group.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct PlannedMove {
         /// The shard.
@@ -130,7 +131,7 @@ wire! {
         pub from: Vec<StoreId>,
         /// Stores that will hold it, in ascending order; empty before the move has begun.
         pub to: Vec<StoreId>,
-        /// Those of `to` that have caught up.
+        /// The stores of `to` that have caught up.
         pub ready: Vec<StoreId>,
         /// Bytes of keys and values that each of them receives, roughly, if the shard's leader has reported them.
         pub bytes: Option<u64>,

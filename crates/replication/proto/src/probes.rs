@@ -1,4 +1,8 @@
-//! How a worker finds out whether it has missed messages or changes of keys (rules E).
+//! Loss detection for publish/subscribe and client-side caching (rules E).
+//!
+//! A worker whose clients subscribe or track keys periodically sends a [`Probe`] to all workers of the cluster. Each
+//! replies with an [`Echo`] that says how far its replicas have applied and published. If the worker has missed
+//! something, it disconnects its subscribers or invalidates its clients' caches.
 
 use bytes::Bytes;
 use quorate_raft::{Index, Term};
@@ -8,52 +12,54 @@ use quorate_storage::ShardId;
 use crate::codec::{Fixed, wire};
 
 wire! {
-    /// A question of one worker to all workers of a store. It comes behind all that the sender has told them before.
+    /// A query from one worker to all workers of a store. It is ordered after all earlier publish/subscribe messages of
+    /// the sender.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct Probe {
         /// The worker that asks.
         pub worker: u8,
-        /// Its monotonic clock. Each of its probes has a later time.
+        /// The sender's monotonic clock, which increases with each of its probes.
         pub sent_us: u64,
-        /// The echo is to list shards.
+        /// Whether the echo should list the receiver's replicas.
         pub wants_shards: bool,
-        /// Its store is to be sent changed keys for a while.
+        /// Asks the receiver to report changed keys to the sender's store for a while.
         pub wants_keys: bool,
     }
 
     /// One worker's answer to a [`Probe`].
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Echo {
-        /// The question.
+        /// The probe that is answered.
         pub probe: Probe,
         /// The worker that answers.
         pub worker: u8,
         /// How many workers its store has.
         pub workers: u8,
-        /// The number of its last report of changed keys to the store that asks.
+        /// The sequence number of the worker's last report of changed keys to the asking store.
         pub reported: u64,
-        /// Its replicas.
+        /// The worker's replicas.
         pub shards: Vec<ShardProgress>,
     }
 
-    /// How far a replica has come.
+    /// How far a replica has applied and published.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct ShardProgress {
         /// Its shard.
         pub shard: ShardId,
-        /// What that holds.
+        /// The shard's key range.
         pub span: Span,
-        /// It leads, and has applied an entry of its term. So it has sent all messages that it keeps.
+        /// The replica leads, and has applied an entry of its term. So it has resent all messages that it keeps.
         pub leads: bool,
         /// The term of the last applied entry.
         pub term: Term,
         /// The index of that entry.
         pub applied: Index,
-        /// No entry behind this one has published anything.
+        /// No later entry has published anything.
         pub published: EntryMark,
     }
 
-    /// An entry that has published, or up to which a replica does not know what was published. All zero: there is none.
+    /// A log entry that has published something, or up to which a replica does not know what was published. All zero
+    /// means none.
     #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
     pub struct EntryMark {
         /// Its term.
@@ -69,7 +75,7 @@ wire! {
     pub struct ChangedKeys {
         /// The id of the request, if the receiver has forwarded the write.
         pub forward: Option<u64>,
-        /// Their names.
+        /// The keys.
         pub keys: Vec<Bytes>,
     }
 }

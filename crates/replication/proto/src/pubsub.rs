@@ -1,4 +1,9 @@
-//! Publish/subscribe: what entries publish, and what stores tell each other of it (rules E).
+//! Publish/subscribe across the cluster (rules E).
+//!
+//! Messages and keyspace events are side effects of applying a log entry. The shard's leader then sends them to all
+//! stores, which deliver them to their subscribers. The leader withholds the write's answer until every store with a
+//! matching subscriber has sent a [`Receipt`], so subscribers see messages in the order in which the writes took
+//! effect.
 
 use bytes::Bytes;
 use quorate_raft::{Index, Term};
@@ -15,12 +20,13 @@ wire! {
         Message {
             /// The channel.
             channel: Bytes,
-            /// It came from SPUBLISH.
+            /// Whether the message came from SPUBLISH.
             is_sharded: bool,
             /// The message.
             payload: Bytes,
         } = 1,
-        /// Something has happened to a key. The names of its channels depend on how a subscriber counts databases.
+        /// A keyspace notification. The subscriber's node builds the channel names, which depend on how it numbers
+        /// databases.
         KeyEvent {
             /// The key's database.
             database: u8,
@@ -29,34 +35,36 @@ wire! {
             /// The key.
             key: Bytes,
         } = 2,
-        /// A script of a client that tracks keys has read one that it does not declare.
+        /// A script has read a key that it did not declare, for a client that tracks keys. That client's node starts
+        /// tracking the key (E8).
         Read {
             /// The client's id, which is unique in the cluster.
             client: u64,
             /// The key.
             key: Bytes,
         } = 96,
-        /// From here on the shard's leader may answer writes before this store has their messages (E10).
+        /// The store is too slow to send receipts. From this entry on, the shard's leader may answer writes without
+        /// waiting for them (E10).
         Overdue(StoreId) = 180,
     }
 
-    /// Asks all workers of a store whether they have got messages (E9).
+    /// A worker that leads shards asks all workers of a store to confirm that they have received its messages (E9).
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct ReceiptRequest {
         /// The worker that asks.
         pub worker: u8,
-        /// Its monotonic clock. Each of its requests has a later time.
+        /// The sender's monotonic clock, which increases with each of its requests.
         pub sent_us: u64,
-        /// The last entry of each shard that waits for the receipt.
+        /// For each shard, the last entry that is waiting for the receipt.
         pub entries: Vec<(ShardId, (Term, Index))>,
     }
 
     /// One worker's answer to a [`ReceiptRequest`]. No message that it gets later will overtake those entries.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct Receipt {
-        /// The worker that has asked.
+        /// The worker that sent the request.
         pub asker: u8,
-        /// The time in its request.
+        /// The request's `sent_us`.
         pub sent_us: u64,
         /// The worker that answers.
         pub worker: u8,
@@ -75,9 +83,9 @@ wire! {
         pub index: Index,
         /// Its leader's wall clock when it was proposed.
         pub wall_ms: u64 as Fixed,
-        /// It is sent again, or by a later leader, so it may be older than a subscription.
+        /// The entry is being resent, or sent by a later leader, so it may predate a subscription.
         pub is_late: bool,
-        /// In order.
+        /// The messages and events, in order.
         pub publications: Vec<Publication>,
     }
 
@@ -95,79 +103,85 @@ wire! {
     /// What a client subscribes to.
     #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
     pub struct Topic {
-        /// How.
+        /// The kind of subscription.
         pub kind: TopicKind,
         /// The channel or the pattern.
         pub name: Bytes,
     }
 
-    /// A value of `notify-keyspace-events`. The greater of two is the newer one.
+    /// A value of `notify-keyspace-events`, replicated among the stores by last-writer-wins: the greater value is the
+    /// newer.
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
     pub struct KeyEventsSetting {
-        /// The wall clock when it was set, or just behind that of the value before.
+        /// The wall clock when it was set, or just after the previous value's time if that is later.
         pub set_ms: u64 as Fixed,
         /// A bit for each letter.
         pub flags: u16,
     }
 
-    /// What stores tell each other of publish/subscribe.
+    /// A publish/subscribe message between stores.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum PubSubMessage {
-        /// A leader has applied an entry that publishes.
+        /// A leader has applied an entry that publishes, and sends the result to every store (E1).
         Published(Published) = 1,
-        /// So many of the sender's clients subscribe to a topic now.
+        /// A store's number of subscribers to a topic. Sent to all stores when it changes, and to a store that
+        /// connects.
         Subscribers {
             /// The topic.
             topic: Topic,
-            /// How many.
+            /// The number of subscribers.
             count: u32,
         } = 2,
-        /// The newest setting that the sender knows.
+        /// Spreads the newest value of `notify-keyspace-events` that the sender knows.
         KeyEvents(KeyEventsSetting) = 3,
-        /// In place of `Published`, for a store that knows [`Feature::Probes`](crate::Feature::Probes).
+        /// Replaces `Published` for a store that supports [`Feature::Probes`](crate::Feature::Probes). It links to the
+        /// previous entry that published, so the receiver can detect a gap (E5).
         Chained {
             /// Nothing was published between that entry and this one.
             after: EntryMark,
-            /// What this one has.
+            /// What this entry publishes.
             published: Published,
         } = 4,
-        /// A question to all workers.
+        /// A worker with subscribers or tracking clients checks whether it has missed anything.
         Probe(Probe) = 5,
-        /// The answer of one.
+        /// One worker's answer to a `Probe`.
         Echo(Echo) = 6,
-        /// A leader hands its shard over.
+        /// A leader that is transferring its leadership tells all stores how far it has published, so that they see no
+        /// gap.
         Handover(ShardProgress) = 7,
-        /// Shards that a worker leads have changed keys.
+        /// A leader's report of changed keys, for client-side caching. Sent to the stores whose probes have asked for
+        /// it (E6).
         Changed {
-            /// The worker.
+            /// The sending worker.
             worker: u8,
-            /// One more than that of its last report to this store, unless it has left changes out since.
+            /// A sequence number per worker and receiving store. It skips a number if changes were left out.
             number: u64,
-            /// None: any key may have changed.
+            /// The keys that each entry has changed. `None`: any key may have changed.
             entries: Option<Vec<ChangedKeys>>,
         } = 8,
-        /// In place of `Chained`, from [`Feature::MessageOrder`](crate::Feature::MessageOrder) on.
+        /// Replaces `Chained` from [`Feature::MessageOrder`](crate::Feature::MessageOrder) on.
         Ordered {
             /// Nothing was published between that entry and this one.
             after: EntryMark,
-            /// What this one has.
+            /// What this entry publishes.
             published: Published,
             /// The sender's term.
             sent_in: Term,
             /// The sender knew of matching subscribers at the receiver, and has withheld its answers for their receipt.
             is_awaited: bool,
         } = 180,
-        /// A question to all workers.
+        /// A leader asks for receipts before it answers writes.
         ReceiptRequest(ReceiptRequest) = 181,
-        /// The answer of one.
+        /// One worker's answer to a `ReceiptRequest`.
         Receipt(Receipt) = 182,
-        /// In place of `Echo`. Its leaders will wait for the receipts of the asking store for at least an election timeout.
+        /// Replaces `Echo`, and grants a delivery lease: the sender's leaders will wait for the asking store's receipts
+        /// for at least an election timeout (E10).
         EchoWithLease(Echo) = 183,
     }
 }
 
 impl Publication {
-    /// About the memory that it takes.
+    /// The approximate memory that it uses.
     #[must_use]
     pub fn bytes(&self) -> usize {
         size_of::<Self>()

@@ -1,4 +1,5 @@
-//! Reads.
+//! Requests to a shard that do not go through its log. Most are linearizable reads, which the client's node sends to
+//! the shard's leader. Others use only the leader's memory: waits of blocked clients, locks, and timestamps.
 
 use bytes::Bytes;
 use quorate_request::Address;
@@ -9,20 +10,20 @@ use crate::ordered::OrderedRead;
 use crate::{BackupQuery, BackupStep, ControlQuery, CrossShard, Feature, Run, RunIn, Session};
 
 wire! {
-    /// A read.
+    /// A request that is answered without a log entry.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum Query {
-        /// The value or Nil.
+        /// GET. Answers the value or Nil.
         Get {
             /// The key.
             key: Bytes,
         } = 1,
-        /// 1 or 0.
+        /// EXISTS of one key. Answers 1 or 0.
         Exists {
             /// The key.
             key: Bytes,
         } = 2,
-        /// Length in bytes, 0 if absent.
+        /// STRLEN. Answers the length in bytes, or 0 if the key does not exist.
         StrLen {
             /// The key.
             key: Bytes,
@@ -42,13 +43,13 @@ wire! {
             /// The key.
             key: Bytes,
         } = 5,
-        /// Keys of the shard from `from` on, at slots below `end_slot`.
+        /// SCAN: a page of the shard's keys from `from` on, in slots below `end_slot`.
         Scan {
             /// Where to start, inclusive.
             from: ScanPosition,
-            /// Exclusive.
+            /// The slot at which to stop, exclusive.
             end_slot: u16,
-            /// How many keys to look at; a run of equal positions is never cut.
+            /// How many keys to examine. Keys with the same position always stay in one page.
             limit: u32,
             /// Glob; `None` matches all.
             pattern: Option<Bytes>,
@@ -57,8 +58,8 @@ wire! {
         } = 6,
         /// A read of the controller's state, for shard 0 only.
         Control(ControlQuery) = 32,
-        /// Takes consecutive timestamps that were never given before, above those of all queries that were answered
-        /// before this one began. Answers the first ([`Answer::Int`](crate::Answer::Int)). For shard 0 only.
+        /// Asks the timestamp oracle (shard 0) for consecutive new timestamps, above those of all queries answered
+        /// before this one began. Answers the first ([`Answer::Int`](crate::Answer::Int)).
         Timestamps {
             /// How many, 1 to [`TIMESTAMPS_MAX`](crate::TIMESTAMPS_MAX).
             count: u32,
@@ -78,68 +79,71 @@ wire! {
             /// What is asked.
             step: BackupStep,
         } = 49,
-        /// Runs commands that only read. Answers with their replies.
+        /// Runs read-only Redis commands on keys of database 0. Answers with their replies.
         Run(Run) = 8,
-        /// Runs commands that only read, on keys of a database from 1 on. Answers with their replies.
+        /// Like [`Query::Run`], for one of the databases 1 to 15.
         RunIn(RunIn) = 9,
-        /// Keys of one database, and perhaps of one type.
+        /// Like [`Query::Scan`], for a given database and optionally a given type.
         ScanIn(Box<ScanIn>) = 10,
         /// The next part of a long reply. Answers with it ([`Answer::Part`](crate::Answer::Part)), or with nil if the leader no
         /// longer has it.
         Rest(Rest) = 11,
         /// A step of a backup.
         Backup(BackupQuery) = 12,
-        /// Waits until a blocking command may find something. Answers Ok then, and Nil if it is left, or
-        /// [`Wait::GRACE_MS`] before the request's deadline.
+        /// Sent for a blocked client, as in BLPOP: waits until its command may succeed. Answers Ok then; the node must
+        /// still send the command as a write. Answers Nil after a [`Query::Leave`], or [`Wait::GRACE_MS`] before the
+        /// request's deadline.
         Wait(Box<Wait>) = 13,
-        /// Ends a [`Query::Wait`], or gives up the turn that it has got. Answers Ok.
+        /// Cancels a [`Query::Wait`]. If the client was already woken, the next one is woken in its place. Answers Ok.
         Leave {
             /// The slot by which the wait was routed.
             slot: u16,
-            /// The seed of its command.
+            /// The seed of the wait's command, which identifies the client.
             seed: u64 as Fixed,
         } = 14,
-        /// Waits until so many other replicas have all that is committed now, or as long as a [`Query::Wait`]. Answers how
-        /// many have it.
+        /// WAIT: waits until `wanted` other replicas have everything that is committed now, or as long as a
+        /// [`Query::Wait`] would. Answers how many have it.
         Replicas {
-            /// How many.
+            /// The number of replicas to wait for.
             wanted: u32,
         } = 15,
-        /// Cuts off the script that holds up the shard. Answers 1 if there is one, else 0.
+        /// Aborts the script that is blocking the shard. Answers 1 if there is one, else 0.
         KillScript = 16,
-        /// A page of KEYS or DBSIZE. All pages are read from the view that the first one took, or in database 0 a hold.
-        /// Answers nil if the leader does not have it.
+        /// A page of KEYS or DBSIZE. All pages are read from one engine snapshot, which the first page takes, or in
+        /// database 0 a [`LockSlots`]. Answers Nil if the leader does not have that snapshot.
         Listing {
-            /// The same in all pages, and in no other listing.
+            /// Identifies the listing, and so its snapshot.
             number: u64 as Fixed,
             /// The page.
             page: Box<ScanIn>,
         } = 17,
-        /// Holds slots for a batch. Answers with a [`LockedSlots`](crate::LockedSlots), or Nil if the hold is broken.
+        /// The coordinator locks slots for a cross-shard batch. Answers with a [`LockedSlots`](crate::LockedSlots), or
+        /// Nil if the batch's lock was broken.
         LockSlots(Box<LockSlots>) = 64,
-        /// Ends a hold. Answers Ok, or Nil if it was broken.
+        /// The coordinator releases a lock. Answers Ok, or Nil if it was broken.
         Release(Box<Release>) = 65,
-        /// Asks a coordinator about a batch. Answers 1 if it is committed, 0 if it never will be, and otherwise Nil.
+        /// A shard with a prepared batch asks the coordinator for its outcome. Answers 1 if it is committed, 0 if it
+        /// never will be, and Nil if it is undecided.
         Decision(BatchId) = 66,
-        /// Reads keys from one state. Answers with a [`OptimisticAnswer`](crate::OptimisticAnswer).
+        /// Reads keys from one state of the shard. Answers with an [`OptimisticAnswer`](crate::OptimisticAnswer).
         OptimisticRead(Box<OptimisticRead>) = 67,
-        /// Answers Ok if slots are unchanged, and Nil if they may have changed.
+        /// Validates an optimistic read. Answers Ok if the slots are unchanged, and Nil if they may have changed.
         ValidateRead(Box<ValidateRead>) = 68,
-        /// A transaction for the coordinator that only reads.
+        /// A read-only transaction, on its way to the coordinator.
         CrossShard(Box<CrossShard>) = 72,
-        /// Reads nothing, but confirms that the shard answers, for barriers. Answers Ok.
+        /// Reads nothing, but confirms that the shard has a leader that serves reads. Answers Ok.
         Barrier = 7,
-        /// Asks what a follower must apply before it serves the reads that it has now. Answers with a
+        /// A follower asks the leader how far it must apply before it serves its waiting reads. Answers with a
         /// [`ReadIndex`](crate::ReadIndex).
         ReadIndex = 60,
     }
 
-    /// A client that is blocked.
+    /// A blocked client, as its shard's leader sees it.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Wait {
         /// The database.
         pub database: u8,
-        /// The command that it will send when its turn has come. The seed stands for the client.
+        /// The command that the client will send once it is woken. Its seed identifies the client.
         pub run: Run,
         /// When it began to wait, by its node's wall clock.
         pub since_ms: u64 as Fixed,
@@ -147,7 +151,7 @@ wire! {
         pub session: Option<Session>,
     }
 
-    /// What follows of a long reply.
+    /// A cursor for the remainder of a long reply.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct Rest {
         /// The slot by which the command was routed.
@@ -161,15 +165,15 @@ wire! {
     /// What a [`Query::ScanIn`] asks for.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct ScanIn {
-        /// The database. Those from 1 on have all their keys at slot 0.
+        /// The database. The databases 1 to 15 have all their keys in slot 0.
         pub database: u8,
-        /// What TYPE answers for the wanted keys; `None` for any.
+        /// Only keys of this type, as TYPE names it; `None` for any.
         pub kind: Option<Bytes>,
         /// Where to start, inclusive.
         pub from: ScanPosition,
-        /// Exclusive.
+        /// The slot at which to stop, exclusive.
         pub end_slot: u16,
-        /// How many keys to look at; a run of equal positions is never cut.
+        /// How many keys to examine. Keys with the same position always stay in one page.
         pub limit: u32,
         /// Glob; `None` matches all.
         pub pattern: Option<Bytes>,
@@ -188,12 +192,12 @@ wire! {
 }
 
 impl Wait {
-    /// The time that the answer has to get back to the client's node.
+    /// The time allowed for the answer to get back to the client's node.
     pub const GRACE_MS: u32 = 2_000;
 }
 
 impl Query {
-    /// The feature without which a cluster must not be asked this.
+    /// The feature that the cluster needs before this query may be sent.
     #[must_use]
     pub fn feature(&self) -> Option<Feature> {
         match self {
@@ -220,17 +224,17 @@ impl Query {
     }
 }
 
-/// How many of the counted keys have a deadline.
+/// Expiry statistics of the keys that a scan has counted.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Tally {
     /// The keys with a deadline.
     pub expiring: u64,
-    /// The sum of the milliseconds until then.
+    /// The sum of their remaining TTLs, in milliseconds.
     pub left_ms: u64,
 }
 
 impl Tally {
-    /// As it stands in the answer's keys.
+    /// Encodes the statistics, to be sent as the only key of an answer.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         [self.expiring.to_le_bytes(), self.left_ms.to_le_bytes()]

@@ -1,4 +1,8 @@
-//! Recovery of shards that lost their majority for good (docs/adr/0006).
+//! Unsafe recovery of shards that have lost their majority for good (docs/adr/0006).
+//!
+//! Replicas that hear no leader report their logs to the controller as [`Survivor`]s. When an operator declares stores
+//! lost, the controller picks one survivor per shard and logs a [`Recovery`]. That replica then continues as the
+//! shard's only voter. Acknowledged writes may be lost.
 
 use quorate_raft::{Index, ReplicaId, Term};
 use quorate_request::Span;
@@ -7,24 +11,23 @@ use quorate_storage::{ShardId, StoreId};
 use crate::codec::wire;
 use crate::{Epoch, ShardMember};
 
-/// Survivors in one message, at most. Later messages have the others.
+/// The most survivors in one message. The rest follow in later ones.
 pub const SURVIVORS_MAX: usize = 128;
-/// Terms in [`Survivor::runs`], at most.
+/// The most terms in [`Survivor::runs`].
 pub const RUNS_MAX: usize = 32;
 /// How far a recovered shard's term, epoch and replica ids are raised above the known ones: further than the lost
 /// replicas can have raised them unseen.
 pub const RECOVERY_STRIDE: u64 = 1 << 20;
 
 wire! {
-    /// What a replica that hears no leader holds, all of it durable. Its store reports it to the controller's leader
-    /// repeatedly.
+    /// The durable state of a replica that hears no leader. Its store reports it to the controller's leader repeatedly.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Survivor {
         /// The shard.
         pub shard: ShardId,
         /// The replica.
         pub replica: ReplicaId,
-        /// What the shard holds, according to the log that it has applied.
+        /// The shard's key range, according to the log that the replica has applied.
         pub span: Span,
         /// The shard's version, according to the log that it has applied.
         pub epoch: Epoch,
@@ -32,8 +35,8 @@ wire! {
         pub known: Epoch,
         /// The shard's members, according to the log that it has applied, sorted by replica.
         pub members: Vec<ShardMember>,
-        /// Those of `members` that its store knows to be removed (M4), in ascending order. The replica lags behind
-        /// the shard's membership then.
+        /// The `members` that its store knows to be removed (M4), in ascending order. If there are any, the replica's
+        /// membership is out of date.
         pub removed: Vec<ReplicaId>,
         /// The highest replica id that it knows of (M3).
         pub last_replica: ReplicaId,
@@ -46,7 +49,7 @@ wire! {
         /// The terms of its log and the index at which each begins, in ascending order, from the term at `commit` on;
         /// the newest [`RUNS_MAX`] if there are more. The first term may begin earlier than its index says.
         pub runs: Vec<(Index, Term)>,
-        /// The highest index that a leader named to this process.
+        /// The highest log index that this process has heard of from a leader.
         pub heard: Option<Index>,
         /// Milliseconds since this process last heard a leader, if it ever did.
         pub silent_ms: Option<u64>,
@@ -85,7 +88,8 @@ wire! {
         pub replica: ReplicaId,
         /// Its store.
         pub store: StoreId,
-        /// What the shard holds, without what a later split gave away, even if the replica does not know of the split.
+        /// The shard's key range, without what a later split gave away, even if the replica does not know of that
+        /// split.
         pub span: Span,
         /// The shard's new version.
         pub epoch: Epoch,
@@ -93,7 +97,7 @@ wire! {
         pub term: Term,
         /// New replicas get ids above this (M3).
         pub last_replica: ReplicaId,
-        /// The log that is left. None: no data is left, and the shard starts empty.
+        /// The surviving log. `None`: no data is left, and the shard starts empty.
         pub left: Option<Left>,
     }
 
@@ -102,7 +106,7 @@ wire! {
     pub struct Left {
         /// The highest commit index that a survivor knows.
         pub commit: Index,
-        /// The last entry. Entries behind `commit` are kept, although it is unknown whether they were acknowledged.
+        /// The last entry. Entries after `commit` are kept, although it is unknown whether they were acknowledged.
         pub last: (Index, Term),
     }
 
@@ -113,11 +117,11 @@ wire! {
         pub recovery: Option<Recovery>,
         /// The shard.
         pub shard: ShardId,
-        /// What it holds.
+        /// The shard's key range.
         pub span: Span,
         /// The stores that hold a replica and were heard, in ascending order.
         pub survivors: Vec<StoreId>,
-        /// The highest index that a leader named to one of them since it started.
+        /// The highest log index that any of these stores has heard of from a leader since it started.
         pub heard: Option<Index>,
         /// Milliseconds since one of them last heard a leader, if any has since it started.
         pub silent_ms: Option<u64>,

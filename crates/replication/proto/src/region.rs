@@ -23,7 +23,7 @@ pub struct Region {
 }
 
 wire! {
-    /// The shard with which a key space begins. The controller's log has it before any store acts on it.
+    /// The first shard of a key space that is created on demand. The controller logs it before any store acts on it.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct FirstRegion {
         /// The key space.

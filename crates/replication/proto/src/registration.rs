@@ -28,7 +28,7 @@ wire! {
         pub roles: Roles,
     }
 
-    /// What a store is used for. Operators decide it.
+    /// A store's administrative state, which operators set.
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
     pub enum Service {
         /// Replicas may be placed on it.
@@ -40,7 +40,7 @@ wire! {
         Removed = 3,
     }
 
-    /// The answer to a new store.
+    /// The controller's answer to a new store that joins.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Admission {
         /// The cluster.
@@ -69,11 +69,12 @@ pub type Labels = BTreeMap<Bytes, Bytes>;
 /// The label that names a store's zone. Stores of a zone are likely to fail together, so a shard's replicas are
 /// spread over zones.
 pub const ZONE: &[u8] = b"zone";
-/// The label with the number of the group that a store is for. Operators may use a plain `group` for other things.
+/// The label with the number of the group that a store wants to join. Its prefix leaves a plain `group` free for
+/// operators.
 pub const GROUP: &[u8] = b"quorate/group";
-/// Labels of a store, at most.
+/// The most labels that a store may have.
 pub const LABELS_MAX: usize = 16;
-/// Bytes of a label's name, and of its value, at most.
+/// The most bytes in a label's name, and in its value.
 pub const LABEL_BYTES_MAX: usize = 64;
 
 /// Whether these labels are valid: at most [`LABELS_MAX`], with names and values of 1 to [`LABEL_BYTES_MAX`] letters,
@@ -88,5 +89,5 @@ pub fn are_labels(labels: &Labels) -> bool {
     labels.len() <= LABELS_MAX && labels.iter().all(|(name, value)| is_text(name) && is_text(value))
 }
 
-/// Bytes of an address in a [`StoreRecord`], at most.
+/// The most bytes in an address of a [`StoreRecord`].
 pub const ADDRESS_BYTES_MAX: usize = 300;

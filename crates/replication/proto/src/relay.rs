@@ -1,4 +1,5 @@
-//! What two stores send each other through a third one while their own link is cut (ADR 29).
+//! Messages of circuits, which relay the traffic of two stores through a third one while they cannot reach each other
+//! (ADR 29).
 
 use bytes::Bytes;
 use quorate_storage::{Incarnation, StoreId};
@@ -16,7 +17,7 @@ wire! {
         pub to: StoreId,
         /// Chosen by the end that opens the circuit. A process counts up from a random number.
         pub circuit: u64 as Fixed,
-        /// What it says.
+        /// The content.
         pub body: CircuitBody,
     }
 
@@ -57,15 +58,16 @@ wire! {
         pub settings: Bytes,
     }
 
-    /// Which messages of the same connection a message must not overtake. A long message travels in pieces, and those that
-    /// may overtake it go between them.
+    /// Which earlier messages on the same connection a message must not overtake. Overtaking happens because a long
+    /// message is sent in pieces, with others in between. The number is an ordering key.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum SendOrder {
-        /// None.
+        /// The message may overtake any other.
         Free = 1,
-        /// None. But a later message with the same key may be [`SendOrder::Behind`] this one.
+        /// The message may overtake any other, but later [`SendOrder::Behind`] messages with the same key must not
+        /// overtake it.
         Before(u64) = 2,
-        /// All earlier ones with the same key.
+        /// The message must arrive after all earlier ones with the same key.
         Behind(u64) = 3,
     }
 }

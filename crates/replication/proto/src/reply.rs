@@ -1,7 +1,8 @@
-//! What a Redis command replies, and how clients read it.
+//! The reply of a Redis command, in an encoding that is independent of the RESP version.
 //!
-//! A reply is a run of tokens, in the order in which they are sent, so that a reply of a million elements is one buffer.
-//! It does not depend on the version of the protocol that the client speaks: [`Reply::write`] knows both.
+//! A reply is a flat sequence of tokens in sending order, so a reply of a million elements is a single buffer. Shards
+//! produce, store and forward it in this encoding, and the client's node converts it to RESP2 or RESP3 with
+//! [`Reply::write`].
 
 use bytes::{BufMut, Bytes};
 
@@ -13,7 +14,7 @@ use crate::codec::{Fixed, Reader, Wire, put_bytes, wire};
 const BULK: u8 = 4;
 
 wire! {
-    /// A part of a reply. Those that begin something are followed by as many replies as they say.
+    /// One token of a reply. A collection's token is followed by its elements.
     #[derive(Clone, PartialEq, Debug)]
     pub enum Token {
         /// A word such as OK.
@@ -24,23 +25,23 @@ wire! {
         Int(i64) = 3,
         /// A string of bytes.
         Bulk(Bytes) = BULK,
-        /// Nothing, where a string could stand.
+        /// A null in place of a string.
         Nil = 5,
-        /// Nothing, where an array could stand.
+        /// A null in place of an array.
         NilArray = 6,
         /// A floating-point number.
         Double(f64) = 7,
-        /// An array of so many replies.
+        /// An array with this many elements.
         Array(u32 as Fixed) = 8,
-        /// A set of so many replies. An array in RESP2.
+        /// A set with this many elements. An array in RESP2.
         Set(u32 as Fixed) = 9,
-        /// So many keys, each followed by its value. An array of them all in RESP2.
+        /// A map with this many keys, each followed by its value. A flat array in RESP2.
         Map(u32 as Fixed) = 10,
-        /// So many pairs of replies. In RESP3 each is an array of two, in RESP2 there is one array of them all.
+        /// This many pairs: an array of two-element arrays in RESP3, and a flat array in RESP2.
         Pairs(u32 as Fixed) = 11,
-        /// A floating-point number with the digits that its command chooses.
+        /// A floating-point number that its command has already formatted.
         Number(Bytes) = 12,
-        /// So many keys, each followed by its value. A map in RESP3, an array of arrays of two in RESP2.
+        /// This many keys, each followed by its value: a map in RESP3, and an array of two-element arrays in RESP2.
         Keyed(u32 as Fixed) = 13,
         /// A truth value. A number in RESP2.
         Bool(bool) = 14,
@@ -52,7 +53,8 @@ wire! {
 }
 
 impl Token {
-    /// How many replies follow that are part of this one, and the version in which each pair of them is an array.
+    /// The number of nested replies that follow this token, and the RESP version in which each pair of them is wrapped
+    /// in an array.
     fn follow(&self) -> (u64, Option<Resp>) {
         match self {
             Token::Array(count) | Token::Set(count) => ((*count).into(), None),
@@ -67,9 +69,9 @@ impl Token {
 /// The version of the protocol that a client speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Resp {
-    /// The first one, which knows strings, numbers and arrays.
+    /// RESP2.
     Two,
-    /// Its successor, with types for more.
+    /// RESP3.
     Three,
 }
 
@@ -119,12 +121,12 @@ impl Reply {
         &self.0
     }
 
-    /// The same for a transport, which takes them out to send them without a copy.
+    /// The tokens' bytes, for a transport that takes them out to send them without copying.
     pub fn as_bytes_mut(&mut self) -> &mut Bytes {
         &mut self.0
     }
 
-    /// Whether it says that there is nothing.
+    /// Whether the reply is a null.
     #[must_use]
     pub fn is_nil(&self) -> bool {
         matches!(self.tokens().next(), Some(Token::Nil | Token::NilArray))
@@ -140,11 +142,11 @@ impl Reply {
     /// The tokens, in order.
     pub fn tokens(&self) -> impl Iterator<Item = Token> {
         let mut reader = Reader::new(&self.0);
-        // Both ways to make a reply see to it that its tokens can be read.
+        // Cannot fail midway: both `decode` and `ReplyWriter` produce valid tokens.
         std::iter::from_fn(move || Token::take(&mut reader, "reply").ok())
     }
 
-    /// Says of each element of an array whether it is an error. A null has no elements.
+    /// For each element of an array, whether it is an error. A null has no elements.
     pub fn errors(&self) -> impl Iterator<Item = bool> {
         let mut nested = 0;
         self.tokens().skip(1).filter_map(move |token| {
@@ -154,17 +156,17 @@ impl Reply {
         })
     }
 
-    /// Appends what a client is sent.
+    /// Appends the reply, encoded as RESP.
     pub fn write(&self, version: Resp, out: &mut impl BufMut) {
         ReplyCursor::default().write(self, version, usize::MAX, out, |_, _| false);
     }
 }
 
-/// How much of a reply a client was sent.
+/// A position in a reply, for encoding a long one as RESP in slices.
 #[derive(Debug, Default)]
 pub struct ReplyCursor {
     at: usize,
-    /// Of each collection that is being written: how many replies are left of it, and whether they are pairs.
+    /// For each open collection: how many replies remain, and whether they are wrapped in pairs.
     open: Vec<(u64, bool)>,
 }
 
@@ -175,9 +177,10 @@ impl ReplyCursor {
         self.at > 0
     }
 
-    /// Appends the tokens that begin in the next `bytes` of a reply. Returns whether they were the last.
+    /// Encodes the tokens that begin in the next `bytes` of a reply. Returns whether the reply is complete.
     ///
-    /// `takes` sees each token and how deep it is nested. If it returns true, this ends, and the caller appends that token.
+    /// `takes` sees each token with its nesting depth. If it returns true, encoding stops, and the caller must append
+    /// that token itself.
     pub fn write(
         &mut self,
         reply: &Reply,
@@ -336,12 +339,12 @@ impl ReplyWriter {
         }
     }
 
-    /// Nothing, where a string could stand.
+    /// A null in place of a string.
     pub fn nil(&mut self) {
         self.token(&Token::Nil);
     }
 
-    /// Nothing, where an array could stand.
+    /// A null in place of an array.
     pub fn nil_array(&mut self) {
         self.token(&Token::NilArray);
     }
@@ -356,39 +359,39 @@ impl ReplyWriter {
         self.token(&Token::Number(Bytes::copy_from_slice(digits.as_bytes())));
     }
 
-    /// Begins an array of so many replies.
+    /// Begins an array with `count` elements.
     pub fn array(&mut self, count: usize) {
         self.token(&Token::Array(count as u32));
     }
 
-    /// Begins a set of so many replies.
+    /// Begins a set with `count` elements.
     pub fn set(&mut self, count: usize) {
         self.token(&Token::Set(count as u32));
     }
 
-    /// Begins a map of so many keys, each followed by its value.
+    /// Begins a map with `count` keys, each followed by its value.
     pub fn map(&mut self, count: usize) {
         self.token(&Token::Map(count as u32));
     }
 
-    /// Begins so many pairs.
+    /// Begins `count` pairs.
     pub fn pairs(&mut self, count: usize) {
         self.token(&Token::Pairs(count as u32));
     }
 
-    /// Begins keys, each followed by its value, that are pairs in RESP2. [`ReplyWriter::close`] tells their number.
+    /// Begins a [`Token::Keyed`] whose length is set later by [`ReplyWriter::close`].
     pub fn open_keyed(&mut self) -> OpenArray {
         self.token(&Token::Keyed(0));
         OpenArray(self.0.len())
     }
 
-    /// Begins an array whose length [`ReplyWriter::close`] tells.
+    /// Begins an array whose length is set later by [`ReplyWriter::close`].
     pub fn open_array(&mut self) -> OpenArray {
         self.array(0);
         OpenArray(self.0.len())
     }
 
-    /// Says how many replies have followed.
+    /// Sets the length of an open collection.
     pub fn close(&mut self, array: OpenArray, count: usize) {
         self.0[array.0 - 4..array.0].copy_from_slice(&(count as u32).to_le_bytes());
     }
@@ -405,12 +408,12 @@ impl ReplyWriter {
         self.0.is_empty()
     }
 
-    /// Takes back what was written since.
+    /// Discards everything written since [`ReplyWriter::len`] returned `length`.
     pub fn truncate(&mut self, length: usize) {
         self.0.truncate(length);
     }
 
-    /// The reply. As many replies must have followed each collection as it said.
+    /// Returns the reply. Every collection must have been given as many elements as it announced.
     #[must_use]
     pub fn finish(self) -> Reply {
         Reply(self.0.into())

@@ -1,4 +1,4 @@
-//! The roles of a node.
+//! The roles of a node: whether it may hold the controller's shard, data shards, or both.
 
 use std::fmt;
 use std::str::FromStr;

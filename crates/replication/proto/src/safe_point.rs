@@ -1,4 +1,5 @@
-//! The safe point: the timestamp below which old versions of transactional keys may be collected.
+//! The safe point of MVCC garbage collection: the timestamp below which old versions of transactional keys may be
+//! removed. The controller stores it.
 
 use std::collections::BTreeMap;
 
@@ -8,23 +9,26 @@ use crate::codec::wire;
 use crate::{ControlCommand, ForwardBody, Op};
 
 wire! {
-    /// A change of the [`SafePoint`]. It can be repeated.
+    /// A change of the [`SafePoint`]. Safe to retry.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum SafePointCommand {
-        /// A client raises it, as far as the holds allow. Answers the safe point. A time in the future is out of range.
+        /// A client raises the safe point, as far as the holds allow. Answers the safe point. A timestamp in the future
+        /// is out of range.
         Set {
             /// The timestamp.
             to: u64,
         } = 1,
-        /// The same for the retention. It does nothing while clients set the safe point.
+        /// Like `Set`, sent by the cluster's own garbage collector according to the retention time. Does nothing while
+        /// clients manage the safe point.
         Follow {
             /// The timestamp.
             to: u64,
         } = 2,
-        /// Keeps it from passing a timestamp. Answers the lowest hold, or the safe point if there is none or `at` is below
-        /// it. So the hold is in force if the answer is at most `at`.
+        /// Keeps the safe point from passing a timestamp, like TiKV's service safe point. Answers the lowest hold, or
+        /// the safe point if there is no hold or `at` is below it. So the hold is in force if the answer is at most
+        /// `at`.
         Hold {
-            /// Who holds it. This replaces an earlier hold of that name.
+            /// The name of the holder. Replaces an earlier hold with this name.
             service: Bytes,
             /// The timestamp.
             at: u64,
@@ -33,14 +37,14 @@ wire! {
         } = 3,
     }
 
-    /// What the controller keeps. Invariant: `at` never falls, and no hold is below it.
+    /// The safe point and its holds. Invariant: `at` never falls, and no hold is below it.
     #[derive(Clone, PartialEq, Eq, Debug, Default)]
     pub struct SafePoint {
         /// Snapshots from this timestamp on can be read.
         pub at: u64,
-        /// Until this time of the controller, it is left to clients.
+        /// Clients manage the safe point until this time of the controller.
         pub manual_until_ms: u64,
-        /// By the name of the service.
+        /// The holds, by the name of their service.
         pub holds: BTreeMap<Bytes, SafePointHold>,
     }
 
@@ -55,7 +59,7 @@ wire! {
 }
 
 impl SafePointCommand {
-    /// The request, which is for the controller's shard.
+    /// Wraps this as a request for the controller's shard.
     #[must_use]
     pub fn into_body(self) -> ForwardBody {
         ForwardBody::Write(Op::Control(Box::new(ControlCommand::SafePoint(self))))

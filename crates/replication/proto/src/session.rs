@@ -1,4 +1,8 @@
-//! Sessions, by which a shard recognizes a write that it has seen before, and runs it exactly once.
+//! Client sessions for exactly-once writes (rules S), as in section 6.3 of the Raft dissertation.
+//!
+//! A write carries a session id and a sequence number. Each shard stores the answers of recent writes in a replicated
+//! session table, so a retried write gets its first answer instead of running again. This module has the write's
+//! identity and the table's rows.
 
 use bytes::Bytes;
 
@@ -49,7 +53,7 @@ wire! {
         pub seq: u64,
         /// Its position in a multi-key write.
         pub position: u32,
-        /// Where it is.
+        /// The answer, or where to find it.
         pub kept: Kept,
     }
 }
@@ -57,9 +61,9 @@ wire! {
 /// Where an answer is kept.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Kept {
-    /// In the session's row: most are small.
+    /// Inline in the session's row. Most answers are small enough for that.
     Here(AnswerRow),
-    /// In a row of its own.
+    /// In a separate row.
     Apart {
         /// Bytes that the row takes, key and value; above zero.
         bytes: u32,
@@ -125,7 +129,7 @@ row!(SessionRow, "session row");
 row!(AnswerRow, "answer row");
 row!(SessionTotals, "session totals");
 
-/// The numbers of its answers are distances from the one before, the first from `lowest`: most are 1.
+/// The answers' sequence numbers are delta-encoded, the first from `lowest`. Most deltas are 1.
 impl Wire for SessionRow {
     const BYTES_MIN: usize = 2;
 
@@ -158,7 +162,7 @@ impl Wire for SessionRow {
     }
 }
 
-/// The bytes of a row of its own, or zero and the answer.
+/// Encoded as the size of the separate row, or as zero followed by the answer.
 impl Wire for Kept {
     const BYTES_MIN: usize = 1;
 

@@ -1,5 +1,5 @@
-//! Short SETs without conditions, which share one log entry. They are read in place, because a `Bytes` for each key and
-//! value would cost more than storing them.
+//! SET batches: short, unconditional SETs that share one log entry, for the fast path. They are read in place, because
+//! creating a `Bytes` for each key and value would cost more than storing them.
 
 use bytes::Bytes;
 
@@ -12,7 +12,7 @@ const SET_BYTES_MAX: usize = 4096;
 /// Set in the value's length if a deadline follows.
 const HAS_DEADLINE: u16 = 1 << 15;
 
-/// One of [`Sets`].
+/// One SET of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PlainSet<'a> {
     /// The key.
@@ -24,7 +24,7 @@ pub struct PlainSet<'a> {
 }
 
 impl<'a> PlainSet<'a> {
-    /// `None` if the write needs an entry of its own.
+    /// Converts a write that can join a batch. `None` if it needs its own entry.
     #[inline]
     #[must_use]
     pub fn of(op: &'a Op) -> Option<Self> {
@@ -46,7 +46,7 @@ impl<'a> PlainSet<'a> {
         (key.len() + value.len() <= SET_BYTES_MAX).then_some(Self { key, value, expiry })
     }
 
-    /// The same as a write of its own.
+    /// Converts this into a standalone write.
     #[must_use]
     pub fn to_op(self) -> Op {
         Op::Set {
@@ -58,7 +58,7 @@ impl<'a> PlainSet<'a> {
         }
     }
 
-    /// Takes the first one, if it is whole.
+    /// Decodes the first SET and advances `bytes`. `None` if it is truncated.
     #[inline]
     fn take(bytes: &mut &'a [u8]) -> Option<Self> {
         let (&[a, b, c, d], mut rest) = bytes.split_first_chunk()?;
@@ -80,14 +80,14 @@ impl<'a> PlainSet<'a> {
 pub struct Sets(Bytes);
 
 impl Sets {
-    /// In the order in which they take effect.
+    /// The SETs, in the order in which they take effect.
     #[inline]
     pub fn iter(&self) -> impl Iterator<Item = PlainSet<'_>> {
         let mut rest = &self.0[..];
         std::iter::from_fn(move || PlainSet::take(&mut rest))
     }
 
-    /// The memory in which their keys and values lie.
+    /// The buffer that holds their keys and values.
     #[inline]
     #[must_use]
     pub fn bytes(&self) -> &Bytes {
@@ -95,7 +95,7 @@ impl Sets {
     }
 }
 
-/// Gathers the SETs of one entry after the other.
+/// Collects SETs into one log entry. Reused from entry to entry.
 #[derive(Debug, Default)]
 pub struct SetsWriter {
     bytes: Vec<u8>,
@@ -103,7 +103,8 @@ pub struct SetsWriter {
 }
 
 impl SetsWriter {
-    /// Adds one that [`PlainSet::of`] has returned. A relative deadline counts from `wall_ms` (T1).
+    /// Adds a SET, which must be within the size limit of [`PlainSet::of`]. A relative deadline counts from `wall_ms`
+    /// (T1).
     #[inline]
     pub fn add(&mut self, slot: u16, set: PlainSet<'_>, wall_ms: u64) {
         assert!(
@@ -125,14 +126,14 @@ impl SetsWriter {
         self.bytes.extend_from_slice(set.value);
     }
 
-    /// The bytes of those that were added.
+    /// The encoded size of the SETs added so far.
     #[inline]
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Returns the bytes of their [`Command`](crate::Command), and begins anew.
+    /// Returns the encoded [`Command`](crate::Command) with all added SETs, and resets the writer.
     pub fn finish(&mut self, stamp_ms: u64, behind_ms: u64) -> Bytes {
         // The header, the tag and two numbers take no more.
         let mut out = Vec::with_capacity(32 + self.bytes.len());
@@ -150,7 +151,7 @@ impl SetsWriter {
         out.into()
     }
 
-    /// Gives up spare room.
+    /// Frees unused capacity.
     pub fn free_buffer(&mut self) {
         self.bytes.shrink_to_fit();
     }

@@ -1,4 +1,4 @@
-//! Parts of messages that are also stored by themselves, behind a version byte.
+//! Versioned encodings of the types that are also stored on their own: a version byte, followed by the wire encoding.
 
 use bytes::Bytes;
 use quorate_raft::{ConfChange, ConfState, Entry, Payload, SnapshotMeta};
@@ -10,7 +10,7 @@ use crate::{
     Service, ShardInfo, StoreRecord, Users,
 };
 
-/// The newest version of the stored forms in this module that this build reads, and the one it writes.
+/// The version of these encodings that this build writes, and the newest that it reads.
 pub const META_VERSION: u8 = 1;
 
 macro_rules! stored {

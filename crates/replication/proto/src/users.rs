@@ -1,4 +1,8 @@
-//! The cluster's users, and how they reach every store (rules U).
+//! The cluster's ACL users, and the gossip that spreads them (rules U).
+//!
+//! The controller stores the users, and every store keeps a durable copy. Stores regularly compare editions with each
+//! other. A store sends its users to any that has older ones, and runs commands only under a lease that such
+//! comparisons renew.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +12,10 @@ use quorate_storage::StoreId;
 use crate::codec::{Fixed, wire};
 
 wire! {
-    /// Says which of two states of the users is the newer one.
+    /// The version of the users. The greater of two is the newer.
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
     pub struct Edition {
-        /// How often users were changed. With 0 the cluster has none, and is open.
+        /// The number of changes to the users. At 0 the cluster has no users, and needs no login.
         pub change: u64,
         /// How often a store has joined or was removed since the last change.
         pub roster: u64,
@@ -22,45 +26,46 @@ wire! {
     pub struct Users {
         /// Their edition.
         pub edition: Edition,
-        /// The stores that are to have them.
+        /// The stores that must get this edition.
         pub stores: BTreeSet<StoreId>,
-        /// A table of `quorate-acl`.
+        /// The users, encoded by `quorate-acl`.
         pub table: Bytes,
     }
 
-    /// When a process asked.
+    /// Identifies a [`UsersMessage::Ask`]. The asker's lease counts from this time.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub struct Asked {
-        /// The process.
+        /// The asking process.
         pub process: u64 as Fixed,
         /// Its monotonic time.
         pub at_us: u64,
     }
 
-    /// What stores tell each other of the users. They say nothing while there are none.
+    /// A message between stores about the users. None is sent while the cluster has no users.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum UsersMessage {
-        /// Asks for [`UsersMessage::Tell`].
+        /// Asks for the receiver's edition, to renew the sender's lease (U1). Answered by [`UsersMessage::Tell`].
         Ask {
-            /// What the sender has.
+            /// The sender's edition.
             has: Edition,
-            /// When.
+            /// Identifies the request.
             asked: Asked,
         } = 1,
-        /// An answer, or the news that users are durable.
+        /// The answer to `Ask`, or a notice that the sender has made its users durable.
         Tell {
-            /// What the sender has.
+            /// The sender's edition.
             has: Edition,
-            /// What it has durably.
+            /// The newest edition that the sender has made durable.
             durable: Edition,
-            /// The question, if there was one.
+            /// The request that this answers, if any.
             asked: Option<Asked>,
         } = 2,
-        /// For a store that has told of older users.
+        /// Sends the users to a store that has reported an older edition.
         Give {
             /// The users.
             users: Users,
-            /// They are the cluster's first, and the client that made them has no answer yet.
+            /// These are the cluster's first users, and the client that created them has not been answered yet. So the
+            /// receiver may keep its open connections (U3).
             is_timely: bool,
         } = 3,
     }

@@ -1,4 +1,4 @@
-//! The controller's commands: their bytes, and that others are refused.
+//! Checks the exact bytes of the controller's commands and queries, and that invalid bytes are refused.
 
 use quorate_proto::*;
 use quorate_raft::{Index, ReplicaId, Term};
@@ -254,7 +254,7 @@ fn what_is_stored_of_configs_comes_back() {
     assert_eq!(decode_admission(&bytes.into()), Ok(admission));
 }
 
-/// Each query and its bytes, behind the tag of [`Query::Control`].
+/// Each query and its bytes after the tag of [`Query::Control`].
 #[test]
 fn queries_have_the_bytes_that_are_documented() {
     for (query, drawn) in [

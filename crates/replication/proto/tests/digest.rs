@@ -1,7 +1,7 @@
-//! Digests of the bytes of many seeded values, and of the errors that these give when they are damaged. `golden.rs` shows
-//! what has changed; this sees changes that one value of a kind does not show.
+//! Compares digests of the encodings of many seeded values, and of the decode errors for corrupted copies of them.
+//! `golden.rs` shows what has changed; this test catches changes that one value per kind does not reveal.
 //!
-//! A new kind of value, or other generated ones, change them too: then run with `QUORATE_GOLDEN=write`.
+//! A new kind of value or a changed generator also changes the digests. In that case run with `QUORATE_GOLDEN=write`.
 
 use std::fmt::Write as _;
 
@@ -11,7 +11,7 @@ use crate::common::Gen;
 use crate::common::forms::FORMS;
 
 const VALUES: u64 = 200;
-/// Damaged forms of a value, beside all that are cut short.
+/// The number of corrupted copies per value, in addition to all truncations.
 const ALTERED: u64 = 20;
 
 /// FNV-1a, 64 bits.

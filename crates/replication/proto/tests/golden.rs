@@ -44,7 +44,7 @@ fn check(file: &str, cases: &[Case], decode: impl Fn(Bytes) -> Result<String, De
     compare_golden(file, &text);
 }
 
-/// As the files were written: a span is shown as the two numbers that its bytes hold.
+/// Formats a span as the golden files do: as the two numbers that its bytes hold.
 fn shown_with_slots(shown: &str) -> String {
     let mut parts = shown.split("span: slots ");
     let first = parts.next().unwrap_or_default().to_owned();
@@ -71,7 +71,7 @@ fn decode_peer(bytes: Bytes) -> Result<String, DecodeError> {
     PeerMessage::decode(bytes).map(|m| format!("{m:?}"))
 }
 
-/// As the file was written: entries of version 1 have no wall clock to show.
+/// Formats a command as the golden files do: entries of version 1 have no wall clock.
 fn shown_without_wall_clock(command: &Command) -> String {
     format!("{command:?}").replace(" behind_ms: None,", "")
 }

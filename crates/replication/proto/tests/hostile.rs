@@ -1,4 +1,5 @@
-//! Input that nobody wrote: cut short, altered, random. Errors, never panics, never memory for what is not there.
+//! Decodes truncated, corrupted and random input. It must give errors, and never panic or allocate memory for a false
+//! length.
 
 use bytes::Bytes;
 use quorate_proto::*;
@@ -37,7 +38,7 @@ fn a_byte_behind_the_end_is_an_error() {
     }
 }
 
-/// One form per value: whatever decodes encodes to the very same bytes.
+/// Encodings are canonical: whatever decodes, encodes to the same bytes again.
 #[test]
 fn altered_bytes_are_refused_or_mean_themselves() {
     let mut g = Gen::new(13);
@@ -70,7 +71,7 @@ fn random_bytes_do_not_panic() {
     for _ in 0..50_000 {
         let length = g.below(80);
         let mut bytes: Vec<u8> = (0..length).map(|_| g.next() as u8).collect();
-        // Half of them begin like something, so that they get past the first byte.
+        // Half of the inputs begin with a plausible byte, so that decoding gets further.
         if let (true, Some(first)) = (g.bool(), bytes.first_mut()) {
             *first = 1 + g.below(5) as u8;
         }

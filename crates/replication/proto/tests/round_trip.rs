@@ -32,8 +32,8 @@ fn a_split_is_found_in_entries_of_every_version() {
         .map(|kind| g.op(kind))
         .chain(ops_on_data_types())
         .collect();
-    // The clock may be behind by any number of milliseconds. 16 is the tag of a split: every store that applied a
-    // transaction with it stopped, because it took it for one.
+    // The wall clock may lag by any number of milliseconds. That includes 16, the tag of a split, which must not be
+    // mistaken for one.
     let behind = (0..=300).chain([86_400_000, u64::MAX]).map(Some);
     for behind_ms in behind.chain([None]) {
         for op in &ops {
@@ -89,7 +89,7 @@ fn peer_messages_of_every_kind() {
     }
 }
 
-/// The count of a list is compared with the bytes that are left: that must not refuse one of the shortest values.
+/// A list's length is checked against the remaining bytes. That must not reject a list of the shortest values.
 #[test]
 fn a_survivor_of_the_fewest_bytes_is_read() {
     let zero = Survivor {

@@ -9,7 +9,7 @@ use quorate_proto::*;
 use quorate_raft::{Entry, Index, Message, MessageBody, Payload, ReplicaId, Term};
 use quorate_storage::ShardId;
 
-/// Prints the time of one run: the least of many rounds, because what else goes on only adds to it.
+/// Prints the time of one run: the minimum over many rounds, because noise only adds to it.
 fn time<T>(name: &str, mut run: impl FnMut() -> T) {
     const RUNS: u32 = 2_000;
     let round = |_| {

@@ -131,7 +131,7 @@ fn run(directory: &Path, entries: u64) -> Result<(), Box<dyn Error>> {
         ),
     );
 
-    // Reads beside writes.
+    // Reads concurrent with writes.
     let mut n = 0;
     let began = Instant::now();
     while began.elapsed() < Duration::from_secs(5) {
@@ -158,7 +158,7 @@ fn run(directory: &Path, entries: u64) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Until flushes and merges have ended: the process does next to nothing for half a second.
+/// Waits until flushes and compactions have ended, that is, until the process is nearly idle for half a second.
 fn rest() {
     loop {
         let before = cpu();

@@ -1,4 +1,5 @@
-//! Identities that are written into every file (P8) and carried by every handshake (P7).
+//! The ids of shards, stores and clusters. A store's identity is written into its files (P8) and sent in every
+//! handshake (P7), so that foreign files and peers are rejected.
 
 use std::fmt;
 
@@ -24,11 +25,12 @@ id! {
     StoreId(u64), "{}"
 }
 id! {
-    /// A cluster. Drawn or derived once, at bootstrap.
+    /// Identifies a cluster. Chosen once, at bootstrap.
     ClusterId(u128), "{:032x}"
 }
 id! {
-    /// A random number, drawn when a store is formatted, so that a wiped disk cannot come back under its old id (P7).
+    /// A random number chosen when a store is formatted, so that a wiped disk cannot rejoin under its old store id
+    /// (P7).
     Incarnation(u128), "{:032x}"
 }
 

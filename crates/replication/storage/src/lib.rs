@@ -1,8 +1,9 @@
-//! What survives a crash: the Raft log, which all shards of a store share ([`log`]), and the state engine, which holds
-//! applied data ([`engine`]).
+//! Persistent storage: the Raft log that the shards of a worker share ([`log`]), and the state engine, an LSM tree that
+//! holds the applied data ([`engine`]). They correspond to TiKV's Raft Engine and RocksDB. The Raft log also serves as
+//! the engine's write-ahead log.
 //!
-//! The log is one implementation above a small trait for files, [`disk::Disk`], so that a simulated disk can lose and
-//! tear what it wrote. The engine is a trait with a real implementation and a model.
+//! The log has one implementation, on top of a small file system trait ([`disk::Disk`]), so that the simulator can run
+//! it on a disk that loses and tears writes. The engine is a trait with a real implementation and an in-memory model.
 
 pub mod disk;
 pub mod engine;

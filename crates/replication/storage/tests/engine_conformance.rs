@@ -1,5 +1,5 @@
-//! The model does what the trait promises, and the real engine is shared by threads and guards its directory.
-//! `engine_lsm.rs` has its crashes.
+//! Runs the conformance suite on the model engine, and checks that the real engine can be shared by threads and
+//! protects its directory. `engine_power/` tests the real engine's crashes.
 
 use std::fs;
 
@@ -281,7 +281,7 @@ fn lsm_damage_is_an_error_or_harmless() {
     drop(engine);
     let mut refused = 0;
     for entry in walk(&path) {
-        // An earlier opening may have replaced the list of tables.
+        // An earlier open may have replaced the manifest.
         let Some(sound) = fs::read(&entry).ok().filter(|bytes| !bytes.is_empty()) else {
             continue;
         };

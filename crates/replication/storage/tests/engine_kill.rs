@@ -15,7 +15,7 @@ const SCRIPT: Script = Script {
     value_bytes_max: 900,
 };
 
-/// Small memtables, so that the kills fall into flushes and merges too.
+/// Small memtables, so that kills also hit flushes and compactions.
 fn open(path: &Path) -> LsmEngine {
     let options = LsmOptions {
         memtable_bytes: 256 << 10,
@@ -25,7 +25,7 @@ fn open(path: &Path) -> LsmEngine {
     LsmEngine::open_with(path, options).unwrap()
 }
 
-/// The process that is killed. Writes until then, and says up to where it is durable.
+/// The child process. It writes until it is killed, and reports how far its writes are durable.
 fn write_until_killed(path: &Path) -> ! {
     let mut engine = open(path);
     let mut durability = engine.durability();

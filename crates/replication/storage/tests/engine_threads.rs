@@ -1,4 +1,4 @@
-//! Who waits for whom when the processor is short: what the engine does in the background goes behind the rest.
+//! The engine's background threads run at a lower priority than all others.
 #![cfg(target_os = "linux")]
 #![allow(
     clippy::unwrap_used,
@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use quorate_storage::engine::LsmEngine;
 use support::Scratch;
 
-/// How nice each thread of this process is; the system keeps 15 bytes of a name.
+/// The nice value of each thread of this process, by the first 15 bytes of its name.
 fn niceness() -> BTreeMap<String, i32> {
     let threads = fs::read_dir("/proc/self/task").unwrap();
     let stats = threads.filter_map(|thread| fs::read_to_string(thread.unwrap().path().join("stat")).ok());
@@ -37,7 +37,7 @@ fn flushes_go_behind_others_and_compactions_behind_flushes() {
         let found = niceness();
         let of = |name: &str| found.get(name).copied();
         let by = |more: i32| Some((own + more).min(19));
-        // Threads say so of themselves, when they begin.
+        // Each thread sets its own nice value when it starts.
         if [of("engine-flush"), of("engine-compact")] == [by(5), by(10)] {
             break;
         }

@@ -1,4 +1,4 @@
-//! Freeing segments: what is dead goes, what is alive stays, whoever it belongs to.
+//! Garbage collection of the Raft log: dead segments are freed, and the live records of every shard survive.
 
 use quorate_raft::{HardState, ReplicaId, Term};
 use quorate_random::SplitMix64;
@@ -75,7 +75,7 @@ fn a_log_at_rest_takes_the_same_space_wherever_the_load_ended() {
     assert!(most > 3, "there were files to remove");
 }
 
-/// The freed segment becomes the next one, and the file that was being filled for that stayed.
+/// A freed segment becomes the next one. The half-filled spare that it displaces must not be left over.
 #[test]
 fn a_log_at_rest_keeps_no_file_that_was_half_filled() {
     let disk = SimDisk::new(1);
@@ -335,10 +335,8 @@ fn a_spare_is_not_overwritten_before_its_name_is_durable() {
     }
 }
 
-/// Found by the simulator (profile everything, seed 2631441969): many small live records in small segments take
-/// up more than twice what is live, however often they are moved, because frames, headers and the unused ends
-/// of segments count as well. Moving was worthwhile for ever, and the housekeeping found no end. Now a pass
-/// over the log has to be paid for by new writes, so it ends, whatever it wins.
+/// Many small live records in small segments take more than twice their live size however often they are moved, because
+/// of frames, headers and unused segment ends. Garbage collection must still terminate.
 #[test]
 fn moving_live_records_that_barely_fit_finds_an_end() {
     let disk = SimDisk::new(1);
@@ -351,8 +349,8 @@ fn moving_live_records_that_barely_fit_finds_an_end() {
     assert_eq!(expected.len(), 39);
 }
 
-/// From any state that a random workload leaves, the housekeeping ends within a few steps for each segment, and
-/// keeps what it should.
+/// From any state that a random workload leaves, garbage collection ends within a few steps per segment, and loses
+/// nothing.
 #[test]
 fn housekeeping_ends_within_a_few_steps_per_segment() {
     let mut moved = 0;
@@ -407,7 +405,7 @@ fn housekeeping_ends_within_a_few_steps_per_segment() {
     assert!(moved > 1000, "{moved} steps: the workload leaves nothing to do");
 }
 
-/// Runs the housekeeping to its end; returns its steps.
+/// Runs garbage collection to completion, and returns the number of steps.
 fn maintain_bounded(log: &mut RaftLog<SimDisk>, disk: &SimDisk, seed: u64) -> usize {
     let segments = disk
         .visible()
@@ -425,8 +423,8 @@ fn maintain_bounded(log: &mut RaftLog<SimDisk>, disk: &SimDisk, seed: u64) -> us
     panic!("seed {seed}: more than {bound} steps for {segments} segments");
 }
 
-/// A new segment of the usual 64 MiB took tens of milliseconds to fill with zeros, in one step, and whoever wanted
-/// to write meanwhile waited for it. It is filled in steps now, and writes go on between any two.
+/// Zero-filling a segment of 64 MiB takes tens of milliseconds. It must happen in steps, with writes possible between
+/// any two.
 #[test]
 fn a_new_segment_is_filled_in_steps_and_writes_go_on_between_them() {
     let segment = 8 << 20;

@@ -137,7 +137,7 @@ impl Run {
         self.totals
     }
 
-    /// Opens the log, dying in between now and then, and judges what it holds.
+    /// Opens the log, sometimes crashing during that, and checks its contents.
     fn open(&mut self) -> RaftLog<SimDisk> {
         loop {
             let fault = self.rng.below(6);

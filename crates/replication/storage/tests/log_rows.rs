@@ -1,4 +1,5 @@
-//! Rows PS-02, PS-04 and PS-05 of docs/internals/scenarios.md as the disk sees them: what a restart finds.
+//! Scenarios PS-02, PS-04 and PS-05 of docs/internals/scenarios.md at the level of the Raft log: what a restart
+//! recovers.
 
 use quorate_raft::{Index, Term};
 use quorate_storage::ShardId;

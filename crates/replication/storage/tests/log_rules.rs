@@ -1,4 +1,4 @@
-//! The rules of persistence (P), one by one.
+//! One test for each persistence rule (P) that the Raft log implements.
 
 use quorate_storage::ShardId;
 use quorate_storage::disk::{Fault, SimDisk};
@@ -19,7 +19,7 @@ fn quarantined(recovered: &Recovered) -> Vec<u64> {
         .collect()
 }
 
-/// Where the frames of a segment begin; old ones that are still lying about are counted too.
+/// The offsets of a segment's frames, including stale ones from before it was recycled.
 fn marks(disk: &SimDisk, name: &str) -> Vec<usize> {
     let bytes = &disk.visible()[name];
     (FRAMES_AT..bytes.len() - 4)
@@ -148,8 +148,8 @@ fn p3_torn_tail_is_cut_and_nobody_is_quarantined() {
 
 #[test]
 fn p3_frames_behind_a_torn_one_stay_void_for_ever() {
-    // The frame that takes the torn one's place in the log has the same length, so the void one behind it
-    // would follow it exactly if it were written to the same place.
+    // The frame that replaces the torn one has the same length, so the stale frame after it would line up exactly if it
+    // were written to the same place.
     let disk = SimDisk::new(1);
     let (mut log, _) = open(&disk, SEGMENT);
     commit(&mut log, [append(1, 1, 3, 1)]);
@@ -290,8 +290,8 @@ fn p3_a_shard_born_after_the_damage_was_found_is_not_quarantined() {
     }
 }
 
-/// A note about older damage lies behind the new damage, and once passed for its explanation. The segment was copied
-/// without what it had lost, and the next open found nothing (seed 5001127 of the simulation `everything`).
+/// A note about older corruption that is stored after new corruption must not be taken to cover it. Otherwise the
+/// segment is copied without the lost records, and the next open notices nothing.
 #[test]
 fn p3_damage_in_front_of_an_older_note_is_not_forgotten() {
     let disk = SimDisk::new(1);

@@ -1,4 +1,4 @@
-//! P9: the logs of a store are divided anew when its number of workers changes, and lose nothing by that.
+//! P9: when a store's number of workers changes, its shards are redistributed over new logs without any loss.
 
 use quorate_storage::disk::{Disk, Fault, SimDisk};
 use quorate_storage::log::{LogSet, OpenError, OpenLog, Recovered, vouched};

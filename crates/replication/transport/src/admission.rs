@@ -1,4 +1,4 @@
-//! Decides which peers are admitted: the checks on a hello (P7).
+//! Admission of peers: checks the protocol version, cluster, store id and incarnation in a handshake (P7).
 
 use std::collections::BTreeMap;
 
@@ -8,13 +8,13 @@ use crate::Channel;
 use crate::greeting::{Hello, Refusal, RefusalCode};
 use crate::inquiry::UNBORN;
 
-/// The incarnation that each store's id belongs to, by the first contact.
+/// The incarnation that each store id is bound to, as learned at first contact.
 pub(crate) type Bindings = BTreeMap<StoreId, Incarnation>;
 
-/// Checks the hello of the other side. `spoken` are the oldest and the newest version that this side speaks. `dialed`
-/// is the store that this side wanted to reach, if it dialed.
+/// Checks the other side's hello. `spoken` is the range of protocol versions of this side, and `versions` that of the
+/// other. `dialed` is the store that this side wanted to reach, if it dialed.
 ///
-/// General checks come first, so that the reason names the first thing to repair.
+/// The most general checks come first, so that the refusal names the first thing to fix.
 pub(crate) fn check(
     own: Identity,
     spoken: (u16, u16),
@@ -89,7 +89,7 @@ pub(crate) fn check(
             );
             refuse(RefusalCode::Incarnation, reason)
         }
-        // A node that is about to be formatted may ask any store (`inquiry`).
+        // A node that is not formatted yet may dial any store (see `inquiry`).
         _ if dialed.is_none() && store < own.store && theirs.incarnation != UNBORN => {
             let reason = format!(
                 "wrong direction: store {} dials store {store}, not the reverse",
@@ -101,8 +101,8 @@ pub(crate) fn check(
     }
 }
 
-/// Whether this store must stop after a refusal. It must if its identity was refused, unless the other side is not the
-/// store that it claims to be: a wrong address must not stop a healthy node.
+/// Whether this store must stop after being refused. It must if its cluster or incarnation was refused, unless the
+/// other side is not the store that it should be: a wrong address must not stop a healthy node.
 pub(crate) fn fatal(bindings: &Bindings, dialed: Option<StoreId>, refusal: &Refusal) -> bool {
     let identity = matches!(refusal.code, RefusalCode::Cluster | RefusalCode::Incarnation);
     let stranger = [Some(refusal.by.store), dialed]

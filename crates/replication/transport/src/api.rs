@@ -1,4 +1,4 @@
-//! What goes in and what comes out: configuration, events, counters.
+//! The transport's public types: configuration, message codec, events and counters.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,36 +18,37 @@ pub const FRAME_BYTES_MAX_DEFAULT: usize = 64 << 20;
 pub struct PeerConfig {
     /// This store's identity.
     pub identity: Identity,
-    /// Drawn at random at each start of the process. Also seeds the jitter of reconnects.
+    /// A random number chosen at each start of the process. It also seeds the jitter of reconnects.
     pub process: u64,
     /// The address to listen on for peers.
     pub listen: SocketAddr,
-    /// Where the stores listen, as `host:port`, resolved again at every reconnect. This node dials stores with a lower
-    /// id; the others dial this node. Its own entry, of at most 1024 bytes, is what it tells the others. If it has one,
-    /// it also calls a store with a higher id that does not dial, so that the store learns the new address.
+    /// The peer address of each store, as `host:port`, resolved again at every reconnect. This node dials stores with a
+    /// lower id, and is dialed by the others. Its own entry (at most 1024 bytes) is the address that it advertises. If
+    /// it has one, it also announces it to any store with a higher id that fails to dial, in case the address has
+    /// changed.
     pub addresses: BTreeMap<StoreId, String>,
     /// The address for clients, which peers learn in the handshake. At most 1024 bytes.
     pub client_address: String,
     /// The address for HTTP, which peers learn in the handshake. At most 1024 bytes.
     pub http_address: String,
-    /// The longest frame in bytes, sent or received. It bounds the length of a message too. The same on all nodes.
+    /// The limit on the length of a frame, and so of a message, sent or received. Must be the same on all nodes.
     pub frame_bytes_max: usize,
-    /// The transport uses the tokens from this one on.
+    /// The transport uses the `mio` tokens from this one on.
     pub first_token: usize,
 }
 
-/// A message that can travel in frames. Its bytes must show where it ends.
+/// A message that can be sent in frames. Its encoding must be self-delimiting.
 pub trait PeerCodec: Sized {
     /// Appends the message's bytes.
     fn encode(&self, out: &mut Vec<u8>);
     /// Reads the messages of a frame, in order; the first error ends it. Byte strings may be slices of `frame`.
     fn decode_all(frame: Bytes) -> impl Iterator<Item = Result<Self, DecodeError>>;
-    /// Which messages it must not overtake. By default it overtakes none.
+    /// Which earlier messages this one must not overtake. By default it overtakes none.
     fn order(&self) -> Order {
         Order::Behind(0)
     }
-    /// Appends the message's bytes without a long byte string at their end, and returns that, so that it need not be
-    /// copied. It has at least 64 KiB, or is empty.
+    /// Zero-copy encoding: if the message ends with a byte string of at least 64 KiB, appends everything before it and
+    /// returns the string. Otherwise appends the whole message and returns an empty string.
     fn encode_in_parts(&self, out: &mut Vec<u8>) -> Bytes {
         self.encode(out);
         Bytes::new()
@@ -99,7 +100,7 @@ impl PeerCodec for NodeMessage {
 pub enum Channel {
     /// Consensus and forwarded requests.
     Raft,
-    /// Snapshots, which would hold up heartbeats.
+    /// Snapshots, which would delay heartbeats on the Raft channel.
     Bulk,
 }
 
@@ -121,7 +122,7 @@ pub enum PeerEvent<M = PeerMessage> {
     Up {
         /// The peer.
         store: StoreId,
-        /// Its process: another one than last time means that it restarted (R1).
+        /// The peer's process id. A different value than last time means that it has restarted (R1).
         process: u64,
         /// Its incarnation.
         incarnation: Incarnation,
@@ -131,9 +132,9 @@ pub enum PeerEvent<M = PeerMessage> {
         http_address: String,
         /// The newest protocol version that both sides speak.
         version: u16,
-        /// What it [tells of its settings](crate::Peers::tell_settings).
+        /// The text that the peer has set with [`tell_settings`](crate::Peers::tell_settings).
         settings: String,
-        /// The store in between, if this is a [circuit](crate::Circuits). A circuit has no worker links.
+        /// The relay, if the connection is a [circuit](crate::Circuits). A circuit has no worker links.
         relay: Option<StoreId>,
     },
     /// The Raft channel to a store broke. Messages in flight may or may not have arrived. Follows an [`PeerEvent::Up`]
@@ -142,7 +143,8 @@ pub enum PeerEvent<M = PeerMessage> {
         /// The peer.
         store: StoreId,
     },
-    /// A message arrived. Its byte strings, except entries, are slices of the receive buffer: copy what is kept for long.
+    /// A message arrived. Its byte strings, except for log entries, are slices of the receive buffer: copy any that are
+    /// kept for long.
     Message {
         /// The sender.
         from: StoreId,
@@ -158,8 +160,8 @@ pub enum PeerEvent<M = PeerMessage> {
         /// A peer refused this store's cluster or incarnation. The node should stop and say so.
         fatal: bool,
     },
-    /// First contact with a store. The caller records durably that its id belongs to this incarnation (P7). Here it
-    /// counts at once.
+    /// First contact with a store. The caller must durably record that its id belongs to this incarnation (P7). The
+    /// transport enforces the binding from now on.
     Bind {
         /// The peer.
         store: StoreId,

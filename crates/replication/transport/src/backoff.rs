@@ -1,24 +1,24 @@
-//! How long to wait before dialing again.
+//! Exponential backoff with jitter for reconnects.
 
 use quorate_random::SplitMix64;
 
-/// The first wait.
+/// The first delay.
 const DELAY_US_MIN: u64 = 20_000;
-/// The longest.
+/// The longest delay.
 const DELAY_US_MAX: u64 = 1_000_000;
-/// After a connection that lasted this long, the waits begin from the shortest again. After shorter ones they keep
-/// doubling. Otherwise a peer that connects but whose frames are refused would be dialed all the time.
+/// A connection that lasted this long resets the backoff. After a shorter one the delay keeps doubling, so that a peer
+/// that connects but whose frames are rejected is not redialed constantly.
 pub(crate) const GOOD_US: u64 = 1_000_000;
 
-/// Waits for one store and channel.
+/// The backoff state for one store and channel.
 #[derive(Default)]
 pub(crate) struct Backoff {
     failures: u32,
 }
 
 impl Backoff {
-    /// The wait after one more failure: 20 ms doubling to 1 s, of which the second half is random, so that
-    /// nodes that lost a peer together do not come back together.
+    /// The delay after one more failure: 20 ms, doubling up to 1 s. Its second half is random, so that nodes that lost
+    /// a peer together do not all reconnect at once.
     pub(crate) fn next_delay_us(&mut self, random: &mut SplitMix64) -> u64 {
         let delay = (DELAY_US_MIN << self.failures.min(16)).min(DELAY_US_MAX);
         self.failures = self.failures.saturating_add(1);

@@ -1,6 +1,7 @@
-//! Connects two stores through a third one while the link between them is cut (rules N; ADR 29).
+//! Tolerates partial network partitions: while two stores cannot reach each other, their messages are relayed through a
+//! third one (rules N; ADR 29).
 //!
-//! Such a connection is a circuit, and the store in its middle is the relay:
+//! Such a connection is a *circuit*, and the store in the middle is its *relay*:
 //!
 //! ```text
 //! higher id              relay              lower id
@@ -9,12 +10,12 @@
 //!     | <----- Data -----> | <----- Data -----> |
 //! ```
 //!
-//! To the layers above, a circuit is a connection like any other. It begins with [`PeerEvent::Up`], delivers each message
-//! at most once and in its [`Order`](crate::Order), and ends with [`PeerEvent::Down`] if a message may have been lost. It
-//! ends with either of its hops, and when the direct connection is back. So traffic never changes its path within a
-//! connection, and no protocol has to know of relays.
+//! To the layers above, a circuit is a connection like any other. It begins with [`PeerEvent::Up`], delivers each
+//! message at most once and in its [`Order`](crate::Order), and ends with [`PeerEvent::Down`] if a message may have
+//! been lost. It ends when either hop breaks, and when the direct connection is back. So traffic never changes its path
+//! within a connection, and no higher protocol has to know about relays.
 //!
-//! [`Circuits`] has no socket and no clock, so the simulator runs it too.
+//! [`Circuits`] uses no socket and no clock, so the simulator runs it too.
 
 use std::collections::BTreeMap;
 
@@ -26,8 +27,8 @@ use quorate_storage::StoreId;
 use crate::connection::PAUSE_US_MIN;
 use crate::{Channel, Order, PeerCodec, PeerEvent};
 
-/// How long a store is missing before a relay is asked for it, and the pause before the next relay is asked. A connection
-/// that was only reset is back sooner.
+/// How long a store must be unreachable before a relay is tried, and the pause before trying the next relay. A
+/// connection that was merely reset comes back sooner.
 const RETRY_US: u64 = 250_000;
 /// How long an `Open` waits for its answer.
 const OPEN_US_MAX: u64 = 1_000_000;
@@ -39,9 +40,9 @@ const KEEPALIVE_US: u64 = 1_000_000;
 
 /// What [`Circuits`] needs to know of the node's direct connections.
 pub trait DirectLinks {
-    /// What this store says of itself.
+    /// This store's identity and addresses, for a circuit's handshake.
     fn circuit_hello(&self) -> CircuitHello;
-    /// Whether a store may connect, by the checks of a handshake. At first contact it may report a [`PeerEvent::Bind`].
+    /// Applies the handshake's admission checks to a store. At first contact it may report a [`PeerEvent::Bind`].
     fn admit(&mut self, store: StoreId, hello: &CircuitHello, out: &mut Vec<PeerEvent>) -> bool;
     /// Whether a further message of `from` may be passed on to `to`. If not, their circuit ends.
     fn may_relay(&self, from: StoreId, to: StoreId) -> bool;
@@ -50,13 +51,14 @@ pub trait DirectLinks {
 /// The circuits of which this store is an end or the relay. It holds no messages, only an entry for each circuit.
 pub struct Circuits {
     own: StoreId,
-    /// The time that this process has run. Pauses do not count, since no answer could be read in them.
+    /// The time for which this process has been running. Pauses do not count, because no reply could be read during
+    /// them.
     now_us: u64,
     /// The caller's clock at the last timer.
     timer_us: Option<u64>,
     last_id: u64,
     direct: BTreeMap<StoreId, Direct>,
-    /// The circuits that are up, by their other end. None of these stores is in `direct`, and all their relays are.
+    /// The open circuits, by their other end. None of these stores is in `direct`, and all their relays are.
     established: BTreeMap<StoreId, Circuit>,
     /// The stores that this one would dial, and to which it has no connection of either kind.
     missing: BTreeMap<StoreId, Search>,
@@ -72,7 +74,7 @@ struct Direct {
     version: u16,
 }
 
-/// A circuit as one of its ends names it.
+/// Identifies a circuit at one of its ends.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Route {
     relay: StoreId,
@@ -102,7 +104,8 @@ impl Direct {
 }
 
 impl Circuits {
-    /// `process` is drawn at random at each start, so that the ids of circuits are not those of an earlier process.
+    /// Creates the state. `process` must be random for each start, so that circuit ids differ from those of earlier
+    /// processes.
     #[must_use]
     pub fn new(own: StoreId, process: u64) -> Self {
         Self {
@@ -138,7 +141,8 @@ impl Circuits {
         self.messages_relayed
     }
 
-    /// Messages for direct connections. The caller sends them, in order, before any message that it [wraps](Self::wrap).
+    /// Takes the messages to send on direct connections. The caller must send them, in order, before any message that
+    /// it [wraps](Self::wrap).
     pub fn take_sends(&mut self) -> Vec<(StoreId, Channel, PeerMessage)> {
         std::mem::take(&mut self.sends)
     }
@@ -163,7 +167,8 @@ impl Circuits {
         Some((route.relay, envelope(self.own, to, route.id, body)))
     }
 
-    /// A direct connection has begun. The caller reports it behind `out`, which gets the end of a circuit that it replaces.
+    /// Notes a new direct connection, which replaces any circuit to that store. The circuit's end is added to `out`,
+    /// and the caller must report the new connection after it.
     pub fn connected(&mut self, store: StoreId, version: u16, out: &mut Vec<PeerEvent>) {
         self.close(store, out);
         if let Some(route) = self.missing.remove(&store).and_then(|search| search.opening) {
@@ -173,7 +178,7 @@ impl Circuits {
         self.direct.insert(store, Direct { since_us, version });
     }
 
-    /// A direct connection has ended, and with it every circuit that it was a hop of.
+    /// Notes the loss of a direct connection, and ends every circuit that used it.
     pub fn disconnected(&mut self, store: StoreId, out: &mut Vec<PeerEvent>) {
         self.direct.remove(&store);
         self.established.retain(|&end, circuit| {
@@ -195,7 +200,7 @@ impl Circuits {
         });
     }
 
-    /// Looks for relays to those of `stores` that are missing, and sends keepalives. To be called every 10 to 50 ms.
+    /// Looks for relays to any of `stores` that are unreachable, and sends keepalives. Call this every 10 to 50 ms.
     pub fn on_timer(&mut self, now_us: u64, stores: impl Iterator<Item = StoreId>, links: &impl DirectLinks) {
         let passed_us = now_us.saturating_sub(self.timer_us.replace(now_us).unwrap_or(now_us));
         self.now_us += passed_us.min(PAUSE_US_MIN);
@@ -255,7 +260,7 @@ impl Circuits {
         self.send(store, route, CircuitBody::Open(Box::new(links.circuit_hello())));
     }
 
-    /// Takes a message that has come on the direct connection to `hop`.
+    /// Handles a circuit message that arrived on the direct connection from `hop`.
     pub fn receive(
         &mut self,
         hop: StoreId,
@@ -311,7 +316,7 @@ impl Circuits {
         }
     }
 
-    /// Takes a message of a circuit that ends at this store.
+    /// Handles a message of a circuit that ends at this store.
     fn take_at_end(
         &mut self,
         relay: StoreId,
@@ -337,7 +342,8 @@ impl Circuits {
                     }
                 }
             }
-            // It has overtaken the `Accept` on the bulk connection, whose messages may be lost at any time.
+            // Data on the bulk connection has overtaken the `Accept`. Dropping it is safe: bulk messages may be lost at
+            // any time.
             (CircuitBody::Data { .. }, Some(_)) => {}
             (CircuitBody::Open(hello), _) => {
                 // An `Open` that a slow relay delivers late must not replace the circuit that was opened in its place.

@@ -1,4 +1,4 @@
-//! One socket with its buffers, its phase and its last signs of life.
+//! One peer connection: its socket, buffers, handshake phase and keepalive timers.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
@@ -21,16 +21,16 @@ use crate::{Channel, PeerCodec, PeerStats};
 /// A connection with more than this waiting to be sent is closed. The peer does not keep up, and Raft can bring it up
 /// to date from the log or by a snapshot with less memory.
 pub(crate) const PENDING_BYTES_MAX: usize = 256 << 20;
-/// After so many bytes from one connection, the others get their turn.
+/// After reading this many bytes from one connection, the event loop moves on to the others.
 pub(crate) const READ_BYTES_MAX: usize = 1 << 20;
-/// A handshake that takes longer is given up. The time to connect counts.
+/// The handshake's timeout, including the time to connect.
 const HANDSHAKE_US_MAX: u64 = 2_000_000;
 /// After this long without sending, a ping is sent.
 const IDLE_US_MAX: u64 = 500_000;
 /// After this long without any input, pings included, the connection is closed.
 const SILENCE_US_MAX: u64 = 3_000_000;
-/// A longer gap between two calls means that this process was paused, or was busy for long. It could not read anything
-/// then, so the gap does not count as silence of the peers.
+/// A longer gap between two timer calls means that this process was paused or busy. It could not read then, so the gap
+/// does not count as silence of the peers.
 pub(crate) const PAUSE_US_MIN: u64 = 500_000;
 
 const _: () = assert!(
@@ -41,15 +41,15 @@ const _: () = assert!(
 /// The phase of a connection.
 #[derive(Clone, Debug)]
 pub(crate) enum Phase {
-    /// Dialed; the TCP connection is not there yet.
+    /// This side has dialed, and the TCP connection is not established yet.
     Connecting,
     /// Waits for the other side's hello. The dialing side has sent its own.
     AwaitHello,
-    /// The dialing side's hello was answered. Waits for its accept: then both sides know that both agree.
+    /// This side has answered the dialer's hello, and waits for its accept.
     AwaitAccept(Box<Hello>),
-    /// The dialing side has the other's hello and versions. It accepts once all worker links rest.
+    /// The dialer has the other side's hello and versions. It accepts once all worker links are ready.
     AwaitWorkerLinks(Box<Hello>, (u16, u16)),
-    /// A worker link on which both sides have said hello. It is not read until its channel is up.
+    /// A worker link on which both sides have sent their hello. It is not read until its channel is up.
     Resting,
     /// Frames go both ways.
     Up {
@@ -62,8 +62,8 @@ pub(crate) enum Phase {
         /// The newest protocol version that both sides speak.
         version: u16,
     },
-    /// This side has sent its last message, a refusal or the answer to an inquiry, and reads until the other side
-    /// closes. To close with unread input would reset the connection, and the other side might lose that message.
+    /// This side has sent its last message (a refusal, or the answer to an inquiry), and reads until the other side
+    /// closes. Closing with unread input would reset the connection, and the other side might lose that message.
     Ended,
 }
 
@@ -74,9 +74,9 @@ pub(crate) struct Connection {
     /// The store that this side dialed; `None` if the other side dialed.
     pub(crate) dialed: Option<(StoreId, Channel)>,
     pub(crate) phase: Phase,
-    /// If it is a worker link: the token of its channel, and its number.
+    /// For a worker link: the token of its channel, and its number.
     pub(crate) worker_link_of: Option<(usize, u8)>,
-    /// If it is a channel that is not up yet: the worker links that rest, by number.
+    /// For a channel that is not up yet: its worker links that are ready, by number.
     pub(crate) worker_links: BTreeMap<u8, Box<Connection>>,
     pub(crate) inbox: Inbox,
     /// Long messages that are coming in.
@@ -88,7 +88,7 @@ pub(crate) struct Connection {
     pub(crate) heard_us: u64,
     /// When something last went out.
     pub(crate) sent_us: u64,
-    /// Too much is pending: it takes no more and is closed at the next flush.
+    /// Too many bytes are pending. The connection accepts no more messages, and is closed at the next flush.
     pub(crate) overflowed: bool,
 }
 
@@ -124,7 +124,7 @@ impl Connection {
         })
     }
 
-    /// Goes on with another thread's registry.
+    /// Registers the socket with another thread's event loop.
     pub(crate) fn register(&mut self, registry: &Registry, token: Token, now_us: u64) -> io::Result<()> {
         (self.token, self.heard_us) = (token, now_us);
         registry.register(
@@ -138,7 +138,7 @@ impl Connection {
         self.stream.socket().peer_addr()
     }
 
-    /// Whether the TCP connection is there.
+    /// Whether the TCP connection is established.
     pub(crate) fn connected(&mut self) -> io::Result<bool> {
         if let Some(error) = self.stream.socket().take_error()? {
             return Err(error);
@@ -150,12 +150,12 @@ impl Connection {
         }
     }
 
-    /// A turn's messages leave in one write, so there is nothing to wait for (Nagle's algorithm would).
+    /// Turns off Nagle's algorithm. Messages are already batched into one write per event loop iteration.
     pub(crate) fn set_nodelay(&mut self) -> io::Result<()> {
         self.stream.socket().set_nodelay(true)
     }
 
-    /// One read.
+    /// Reads from the socket once.
     pub(crate) fn read(&mut self, frame_bytes_max: usize, stats: &mut PeerStats) -> io::Result<ReadEnd> {
         let wanted = if matches!(self.phase, Phase::Up { .. }) {
             self.inbox.frame_wanted(frame_bytes_max, self.takes_pieces())
@@ -174,7 +174,7 @@ impl Connection {
         matches!(self.phase, Phase::Up { version, .. } if version >= PIECES_FROM)
     }
 
-    /// Writes what is pending, unless the socket is known to take nothing.
+    /// Writes what is pending, unless the socket is known to be full.
     pub(crate) fn write(
         &mut self,
         registry: &Registry,
@@ -196,7 +196,7 @@ impl Connection {
         Ok(())
     }
 
-    /// The socket takes bytes again.
+    /// Notes that the socket is writable again.
     pub(crate) fn unblock(&mut self) -> io::Result<()> {
         self.outbox.unblock();
         self.stream.flush()
@@ -284,7 +284,7 @@ impl Connection {
         let _ = registry.deregister(self.stream.socket());
     }
 
-    /// Takes the messages of all frames that have arrived.
+    /// Decodes the messages of all complete frames, and passes them to `take`.
     pub(crate) fn take_messages<M: PeerCodec>(
         &mut self,
         length_max: usize,

@@ -1,14 +1,15 @@
-//! Gives the entries of an append memory of their own.
+//! Copies the entries of a received append out of the receive buffer.
 //!
-//! Messages are decoded as slices of the receive buffer, but entries stay in a log for long. Each small entry of a quiet
-//! group would keep a whole buffer in memory, full of the messages of busy ones.
+//! Messages are decoded as slices of that buffer, but entries stay in the in-memory log for long. Without the copy,
+//! each small entry of a quiet Raft group would keep a whole buffer alive, full of the messages of busy groups.
 
 use bytes::BytesMut;
 use quorate_raft::{Message, MessageBody, Payload};
 
 use crate::pieces::LONG_BYTES_MIN;
 
-/// The entries share one allocation, since they leave the log at about the same time. A long append has its own already.
+/// Copies an append's entries into one allocation, since they leave the log at about the same time. A long append
+/// already has its own.
 pub(crate) fn detach(message: &mut Message) {
     let MessageBody::Append { entries, .. } = &mut message.body else {
         return;

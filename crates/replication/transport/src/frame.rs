@@ -1,8 +1,8 @@
-//! The frame: a header of 12 bytes and messages one behind the other.
+//! The wire frame: a 12-byte header, followed by encoded messages.
 //!
-//! The payload has a checksum because TCP's misses some errors of bad switches and network cards, and such bytes would
-//! go into the log. The header has one of its own because a wrong length is worse than a wrong payload: the receiver
-//! would take the following frames for a part of this one.
+//! The payload has a checksum because TCP's misses some errors of faulty switches and network cards, and such bytes
+//! would end up in the log. The header has its own, because with a wrong length the receiver would take the following
+//! frames for part of this one.
 
 use quorate_proto::DecodeError;
 
@@ -11,10 +11,11 @@ use crate::pieces::PIECE_BYTES_MAX;
 /// Length, the payload's checksum, the checksum of those two; each a `u32`, little-endian.
 pub(crate) const HEADER_BYTES: usize = 12;
 
-/// In the length: the frame is a piece of a long message. Only from protocol version 2 on, where no frame is so long.
+/// A flag in the length field: the frame is a piece of a long message. Only from protocol version 2 on, where no frame
+/// is that long.
 const PIECE: u32 = 1 << 31;
 
-/// What a frame's header says.
+/// A decoded frame header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Header {
     /// The payload's length; zero is a ping.
@@ -58,7 +59,7 @@ impl Header {
         }
     }
 
-    /// The header's bytes. The length must fit 32 bits, which [`Peers::bind`](crate::Peers::bind) sees to.
+    /// Encodes the header. The length must fit into 32 bits, which [`Peers::bind`](crate::Peers::bind) ensures.
     pub(crate) fn encode(self) -> [u8; HEADER_BYTES] {
         debug_assert!(
             u32::try_from(self.length).is_ok(),
@@ -100,7 +101,7 @@ impl Header {
         }))
     }
 
-    /// Checks a payload that arrived behind this header.
+    /// Verifies the payload that followed this header.
     pub(crate) fn check(self, payload: &[u8]) -> Result<(), FrameError> {
         if payload.len() == self.length && crc32c::crc32c(payload) == self.crc {
             Ok(())

@@ -1,28 +1,29 @@
-//! The handshake's messages: hello, accept, refuse.
+//! The handshake's messages (hello, accept, refuse) and their encoding.
 //!
-//! Their prefix and the fields of version 1 never change. Later versions may append fields, and a reader ignores those
-//! that it does not know. So even two versions without a common protocol can tell each other so.
+//! Their prefix and the fields of version 1 never change. Later versions may append fields, which older readers ignore.
+//! So even two builds without a common protocol version can tell each other why they cannot connect.
 
 use bytes::{Buf, BufMut, TryGetError};
 use quorate_storage::{ClusterId, Identity, Incarnation, StoreId};
 
 use crate::Channel;
 
-/// The oldest protocol version that this build speaks; a cluster that has switched to a newer one refuses it
+/// The oldest protocol version that this build speaks. A cluster that has switched to a newer one refuses it
 /// ([`Peers::speak_from`](crate::Peers::speak_from)).
 pub const PROTOCOL_VERSION_MIN: u16 = 1;
-/// The newest one. It tells other nodes which versions of the cluster this build knows.
+/// The newest protocol version that this build speaks. It also tells other nodes which cluster versions this build
+/// supports.
 pub const PROTOCOL_VERSION_MAX: u16 = quorate_proto::CLUSTER_VERSION_MAX;
 
-/// All that a node which encrypts says to one that does not: the alert of TLS for a failed handshake.
+/// The reply of a node that requires TLS to a plaintext connection: TLS's `handshake_failure` alert.
 pub(crate) const TLS_REQUIRED: &[u8] = &[0x15, 3, 3, 0, 2, 2, 40];
 
 const MAGIC: [u8; 4] = *b"QRTP";
 /// Magic, kind, versions, length of the body, checksum of those and the body.
 const PREFIX_BYTES: usize = 17;
-/// Where the checksum lies.
+/// The offset of the checksum in the prefix.
 const CRC_AT: usize = 13;
-/// Room for three addresses and whatever later versions append.
+/// Enough for three addresses and whatever later versions append.
 const BODY_BYTES_MAX: usize = 8 << 10;
 /// The longest address. Three of them and the fixed fields stay well below [`BODY_BYTES_MAX`].
 pub(crate) const ADDRESS_BYTES_MAX: usize = 1024;
@@ -61,13 +62,13 @@ pub(crate) struct Hello {
     pub(crate) channel: Channel,
     pub(crate) client_address: String,
     pub(crate) http_address: String,
-    /// Where the sender listens for peers. Empty if it does not say; the first versions never did.
+    /// The address on which the sender listens for peers. Empty if it advertises none, as the first versions never do.
     pub(crate) peer_address: String,
     /// See [`Peers::tell_settings`](crate::Peers::tell_settings). Versions before 8 send none.
     pub(crate) settings: String,
     /// How many workers the sender has.
     pub(crate) workers: u8,
-    /// The number of the [`WorkerLink`](crate::WorkerLink) that this connection is to be; 0 on a channel itself.
+    /// The number of the [`WorkerLink`](crate::WorkerLink) that this connection will be; 0 for the channel itself.
     pub(crate) worker_link: u8,
 }
 
@@ -91,7 +92,7 @@ pub(crate) enum RefusalCode {
     Incarnation,
     /// The connection leads to the store itself, or to another one than intended.
     Misdirected,
-    /// The refused side is the one to be dialed. It called to say where it is, and that has been understood.
+    /// The refused side dialed although it has the lower id. It did so to announce its address, which has been noted.
     Direction,
     /// A code of a later version.
     Other(u8),
@@ -157,7 +158,7 @@ impl Greeting {
     /// Reads a message from the beginning of `data`, and returns it with its length, or `None` if not all of it has
     /// arrived.
     pub(crate) fn parse(data: &[u8]) -> Result<Option<(Greeting, usize)>, GreetingError> {
-        // Compared with what has arrived, so that other protocols are refused at their first byte.
+        // Compare whatever has arrived, so that other protocols are rejected at their first byte.
         let seen = data.len().min(MAGIC.len());
         if data[..seen] != MAGIC[..seen] {
             let is_tls = matches!(data, [0x15 | quorate_tls::HANDSHAKE, 3, ..]);
@@ -283,7 +284,7 @@ fn put_text(out: &mut Vec<u8>, text: &str) {
     out.put_slice(text.as_bytes());
 }
 
-/// A text that older versions do not send.
+/// Reads a text that older versions do not send.
 fn get_appended_text(body: &mut &[u8]) -> Result<String, GreetingError> {
     if body.is_empty() {
         Ok(String::new())
@@ -366,7 +367,7 @@ mod tests {
             for at in 0..bytes.len() {
                 let mut altered = bytes.clone();
                 altered[at] ^= 0x10;
-                // A longer length waits for bytes that the checksum then refuses, or the deadline.
+                // With a larger length the parser waits for more bytes, until the checksum or the timeout fails.
                 let parsed = Greeting::parse(&altered);
                 assert!(matches!(parsed, Err(_) | Ok(None)), "byte {at}: {parsed:?}");
             }

@@ -8,13 +8,13 @@ use crate::frame::{FrameError, HEADER_BYTES, Header};
 
 /// How much the buffer grows when it is full.
 const READ_BYTES: usize = 64 << 10;
-/// The least room that makes a read worth its system call.
+/// The least free space that makes a read worth its system call.
 const SPARE_BYTES_MIN: usize = 8 << 10;
 
-/// Received bytes that were not taken yet, and room for more.
+/// Received bytes that were not consumed yet, and free space for more.
 ///
-/// Invariant: `filled <= buffer.len()`; what lies behind `filled` is zeroed or stale, never looked at. Keeping
-/// it inside the length means that each byte is zeroed once per allocation instead of once per read.
+/// Invariant: `filled <= buffer.len()`. The bytes after `filled` are zeroed or stale, and never read. Keeping them
+/// within the length means that each byte is zeroed once per allocation instead of once per read.
 #[derive(Default)]
 pub(crate) struct Inbox {
     buffer: BytesMut,
@@ -35,7 +35,7 @@ pub(crate) enum ReadEnd {
 }
 
 impl Inbox {
-    /// One read. `wanted` is how many bytes the caller knows it needs altogether.
+    /// Reads from `source` once. `wanted` is the total number of bytes that the caller is known to need.
     pub(crate) fn read_from(&mut self, source: &mut impl Read, wanted: usize) -> io::Result<ReadEnd> {
         self.make_room(wanted);
         let room = &mut self.buffer[self.filled..];
@@ -63,7 +63,7 @@ impl Inbox {
         &self.buffer[..self.filled]
     }
 
-    /// Takes the first `length` bytes, of those that [`Inbox::data`] shows.
+    /// Consumes the first `length` bytes of [`Inbox::data`].
     pub(crate) fn take(&mut self, length: usize) -> Bytes {
         debug_assert!(length <= self.filled, "{length} of {} bytes", self.filled);
         self.filled -= length;
@@ -123,7 +123,7 @@ mod tests {
         [&Header::of(payload).encode()[..], payload].concat()
     }
 
-    /// Gives what it holds in pieces of given sizes, then would block.
+    /// A reader that yields its bytes in pieces of a given size, and then would block.
     struct Pieces(Vec<u8>, usize);
 
     impl Read for Pieces {

@@ -1,7 +1,8 @@
-//! Asks a peer, before a store is formatted, whether it knows a store with this id already (P7).
+//! Before a store is formatted, asks a peer whether it already knows a store with this id. That keeps a node with a
+//! wiped disk from rejoining under its old id (P7).
 //!
-//! The question is a handshake in which the asking side has no incarnation yet (zero). The peer answers as to any
-//! hello, but does not remember the asking side, and the connection ends with the answer.
+//! The inquiry is a handshake with incarnation zero. The peer answers as to any hello, but does not remember the
+//! sender, and the connection ends with the answer.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -13,15 +14,15 @@ use quorate_tls::{PeerTls, Stream};
 use crate::Channel;
 use crate::greeting::{Greeting, GreetingBody, Hello, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
 
-/// The incarnation of a store that is not formatted yet. None is ever drawn with this value.
+/// The incarnation of a store that is not formatted yet. No real incarnation has this value.
 pub(crate) const UNBORN: Incarnation = Incarnation(0);
 
 /// A peer's answer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Inquiry {
-    /// It does not know the store.
+    /// The peer does not know the store.
     Unknown,
-    /// It would refuse it, for this reason.
+    /// The peer would refuse the store, for this reason.
     Refused(String),
 }
 
@@ -40,10 +41,10 @@ pub fn inquire(
     inquire_with(None, addresses, cluster, own, target, patience)
 }
 
-/// [`inquire`] for a node that may encrypt.
+/// Like [`inquire`], optionally with TLS.
 ///
 /// # Errors
-/// As there.
+/// As for [`inquire`].
 pub fn inquire_with(
     tls: Option<&PeerTls>,
     addresses: &[SocketAddr],

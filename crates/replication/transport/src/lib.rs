@@ -1,26 +1,28 @@
-//! Framed, versioned connections between nodes. They run on the caller's event loop and clock; the only threads are
-//! those that look names up.
+//! The network transport between nodes: framed, checksummed, versioned TCP connections. They run on the caller's event
+//! loop and clock; threads are used only for DNS lookups.
 //!
-//! [`Peers`] owns a listener and one connection per peer and [`Channel`]; the store with the higher id dials. The
-//! caller feeds it readiness events and a timer, and takes [`PeerEvent`]s. A connection begins with a handshake that
-//! establishes who is who (P7), then carries checksummed frames, each holding the messages of one turn. Each message
-//! arrives at most once. Messages of one connection arrive in order, as far as their [`Order`] asks for it. Those in
-//! flight when a connection breaks may or may not have arrived; Raft, snapshots and forwarded requests each cope with
-//! that in their own way.
+//! [`Peers`] owns a listener and one connection per peer and [`Channel`]. The store with the higher id dials. The
+//! caller feeds it readiness events and a timer, and receives [`PeerEvent`]s. A connection begins with a handshake that
+//! checks both identities (P7). Then it carries frames, each with the messages of one iteration of the caller's event
+//! loop.
 //!
-//! A long message travels in pieces, and others go between them: heartbeats, votes, answers, messages of other shards.
-//! Only a message whose [`Order`] asks for it waits for the long one. Peers of protocol version 1 get a long message in
-//! one frame.
+//! Delivery is at most once. Messages on one connection arrive in order as far as their [`Order`] requires it. Messages
+//! in flight when a connection breaks may or may not have arrived; Raft, snapshot transfers and forwarded requests each
+//! recover from that themselves.
 //!
-//! A node with several workers also has a [`WorkerLink`] to each peer for each further worker, which drives it as [`WorkerLinks`].
+//! To avoid head-of-line blocking, a long message is sent in pieces, interleaved with heartbeats, votes, responses and
+//! the messages of other shards. Peers of protocol version 1 get it in one frame.
 //!
-//! While the link between two stores is cut, [`Circuits`] connects them through a third one.
+//! On a node with several workers, each worker but the first has its own connection to each peer, a [`WorkerLink`], and
+//! drives these through [`WorkerLinks`]. While the network between two stores is cut, [`Circuits`] relays their
+//! messages through a third one.
 //!
-//! The frames can carry any [`PeerCodec`]: stores send [`PeerMessage`](quorate_proto::PeerMessage), members of a
-//! `quorate-node` group [`NodeMessage`](quorate_proto::NodeMessage).
+//! Frames can carry any [`PeerCodec`]: stores send [`PeerMessage`](quorate_proto::PeerMessage), and members of a
+//! `quorate-node` group send [`NodeMessage`](quorate_proto::NodeMessage). The bytes are drawn in
+//! `docs/internals/formats-wire.md`.
 //!
-//! The bytes are drawn in `docs/internals/formats-wire.md`. With [`Peers::set_tls`] they are encrypted, and both sides
-//! show a certificate. Without it, a peer that reaches the port and knows the cluster's id is trusted.
+//! With [`Peers::set_tls`], connections use mutual TLS. Without it, any peer that reaches the port and knows the
+//! cluster's id is trusted.
 
 mod admission;
 mod api;

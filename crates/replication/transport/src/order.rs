@@ -1,4 +1,5 @@
-//! The order that a message keeps with others, and the part of it that need not be copied.
+//! Per-message sending rules: which earlier messages a message must not overtake when long ones are sent in pieces, and
+//! which trailing byte string can be sent without copying it.
 
 use bytes::Bytes;
 pub use quorate_proto::SendOrder as Order;
@@ -10,7 +11,7 @@ use quorate_raft::{Message, MessageBody, Payload};
 /// Byte strings from this length on are not copied.
 const TAIL_BYTES_MIN: usize = 64 << 10;
 
-/// The key of a shard's appends and snapshots, or of requests that are forwarded to its leader.
+/// The ordering key for a shard's appends and snapshots, or for the requests forwarded to its leader.
 const fn key(shard: u64, forwarded: bool) -> u64 {
     shard << 1 | forwarded as u64
 }
@@ -27,7 +28,7 @@ fn order_of_raft(shard: u64, message: &Message) -> Order {
 pub(crate) fn order_of_peer(message: &PeerMessage) -> Order {
     match message {
         PeerMessage::Raft(envelope) => order_of_raft(envelope.shard.0, &envelope.message),
-        // `in_order`: earlier requests of the same client connection and slot are under way.
+        // `in_order` says that earlier requests of the same client connection and slot are in flight.
         PeerMessage::Request(request) | PeerMessage::LimitedRead { request, .. } if request.in_order => {
             Order::Behind(key(request.shard.0, true))
         }
@@ -35,12 +36,12 @@ pub(crate) fn order_of_peer(message: &PeerMessage) -> Order {
             Order::Before(key(request.shard.0, true))
         }
         PeerMessage::SnapshotChunk(chunk) => Order::Behind(key(chunk.shard.0, false)),
-        // Of two counts of subscribers the later one holds, and a message that comes behind a later one is dropped.
+        // The later of two subscriber counts wins, and a published message that arrives after a later one is dropped.
         PeerMessage::PubSub(_) => Order::Behind(u64::MAX),
         PeerMessage::Clients(message) if matches!(**message, ClientsMessage::Feed(_)) => {
             Order::Behind(u64::MAX - 1)
         }
-        // One that is overtaken counts as lost, which wakes shards.
+        // A heartbeat that is overtaken counts as lost, which wakes hibernating shards.
         PeerMessage::CoalescedHeartbeat(_) => Order::Behind(u64::MAX - 2),
         PeerMessage::Circuit(message) => match message.body {
             CircuitBody::Data { order, .. } => order,
@@ -58,7 +59,7 @@ pub(crate) fn order_of_node(message: &NodeMessage) -> Order {
     }
 }
 
-/// Finds the byte string at the end of a message: one function for a shared reference, one for a mutable one.
+/// Generates the functions that find the byte string at the end of a message, for shared or for mutable references.
 macro_rules! tails {
     ($of_raft:ident, $of_peer:ident, $of_node:ident, $bytes:ident $(, $mutable:tt)?) => {
         fn $of_raft(message: &$($mutable)? Message) -> Option<&$($mutable)? Bytes> {
@@ -189,7 +190,7 @@ mod tests {
         })
     }
 
-    /// Byte for byte what the other encoding gives, which is what the receiver reads.
+    /// The result equals the ordinary encoding byte for byte.
     #[test]
     fn a_message_in_parts_has_the_same_bytes() {
         for length in [0, 1, TAIL_BYTES_MIN - 1, TAIL_BYTES_MIN, 3 << 20] {

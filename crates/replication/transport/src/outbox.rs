@@ -1,5 +1,4 @@
-//! The send buffer of a connection: complete frames, one that is being filled, and long messages that travel in pieces
-//! between the frames.
+//! The send buffer of a connection. It batches short messages into frames, and interleaves the pieces of long ones.
 
 use std::io::{self, ErrorKind, Write};
 
@@ -9,12 +8,12 @@ use crate::Order;
 use crate::frame::{HEADER_BYTES, Header};
 use crate::pieces::{LONG_BYTES_MIN, Outgoing};
 
-/// A frame with this many bytes is closed and another one is begun. So the receiver can work on the first while the
-/// next travels, and a checksum covers no more than fits into a cache.
+/// A frame is sealed once it has this many bytes. So the receiver can process one frame while the next is in transit,
+/// and the bytes of a checksum fit into the CPU cache.
 const FRAME_BYTES_GOOD: usize = 256 << 10;
 /// An empty buffer with more capacity than this is freed.
 const CAPACITY_KEPT: usize = 1 << 20;
-/// After so many bytes of long messages, other work of the thread gets its turn.
+/// After writing this many bytes of long messages, the event loop moves on to other work.
 const PIECES_BYTES_MAX: usize = 1 << 20;
 
 /// Bytes to be sent.
@@ -28,8 +27,8 @@ pub(crate) struct Outbox {
     open: Option<usize>,
     blocked: bool,
     frames: u64,
-    /// The next piece is made when the socket has taken everything before it. So a short message waits for one piece at
-    /// most.
+    /// Long messages. The next piece is encoded only when the socket has taken everything before it, so a short message
+    /// waits for one piece at most.
     long: Outgoing,
 }
 
@@ -53,7 +52,7 @@ impl Outbox {
         self.blocked
     }
 
-    /// The socket takes bytes again.
+    /// Notes that the socket is writable again.
     pub(crate) fn unblock(&mut self) {
         self.blocked = false;
     }
@@ -71,8 +70,8 @@ impl Outbox {
         self.frames += 1;
     }
 
-    /// Appends one message to the open frame. `pieces`: the peer takes pieces, and the message keeps this order; then
-    /// `encode` may return the end of the message instead of appending it.
+    /// Appends one message to the open frame, or queues it to be sent in pieces. `pieces` is the message's order if the
+    /// peer supports pieces; `encode` may then return the message's tail instead of appending it.
     pub(crate) fn push_message(
         &mut self,
         length_max: usize,
@@ -194,7 +193,7 @@ mod tests {
     use super::*;
     use crate::inbox::Inbox;
 
-    /// Takes at most so many bytes per write, then blocks until allowed more.
+    /// A writer that accepts a limited number of bytes, and then blocks until it is allowed more.
     struct Narrow(Vec<u8>, usize);
 
     impl Write for Narrow {

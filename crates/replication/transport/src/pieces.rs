@@ -1,7 +1,8 @@
-//! Long messages travel in pieces, so that others can go between them (protocol version 2).
+//! Splits long messages into pieces, so that other messages can be interleaved and do not suffer head-of-line blocking
+//! (protocol version 2).
 //!
-//! A piece is a frame with a mark in its header. Its payload begins with the number of the message and how many bytes
-//! of it are left. At most [`STREAMS_MAX`] messages are under way at a time, which bounds the memory of the receiver.
+//! A piece is a frame with a flag in its header. Its payload begins with the message's number and the count of its
+//! remaining bytes. At most [`STREAMS_MAX`] messages are in progress at a time, which bounds the receiver's memory.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -56,9 +57,9 @@ struct Stream {
     messages: VecDeque<Long>,
 }
 
-/// Long messages that are being sent, and messages that must not overtake them.
+/// The long messages being sent, and the messages that must not overtake them.
 ///
-/// Invariants: no stream is empty; only of the first [`STREAMS_MAX`] has anything been sent.
+/// Invariants: no stream is empty, and only the first [`STREAMS_MAX`] streams have sent anything.
 #[derive(Default)]
 pub(crate) struct Outgoing {
     streams: Vec<Stream>,
@@ -69,7 +70,7 @@ pub(crate) struct Outgoing {
 }
 
 impl Outgoing {
-    /// Bytes that are in no piece yet.
+    /// The bytes not yet encoded as pieces.
     pub(crate) fn pending(&self) -> usize {
         self.bytes
     }
@@ -108,7 +109,8 @@ impl Outgoing {
         self.last_id
     }
 
-    /// Appends the next piece as a frame, or returns false if there is none. The messages under way take turns.
+    /// Appends the next piece as a frame, or returns false if there is none. The messages in progress are served
+    /// round-robin.
     pub(crate) fn put_piece(&mut self, out: &mut Vec<u8>) -> bool {
         let under_way = self.streams.len().min(STREAMS_MAX);
         if under_way == 0 {
@@ -142,20 +144,20 @@ impl Outgoing {
     }
 }
 
-/// A message of which pieces are missing.
+/// A partly received message.
 struct Partial {
     bytes: Vec<u8>,
     left: usize,
 }
 
-/// Messages of which some pieces have come in.
+/// Reassembles messages from their pieces.
 #[derive(Default)]
 pub(crate) struct Incoming {
     partials: BTreeMap<u32, Partial>,
 }
 
 impl Incoming {
-    /// Takes a piece's payload; returns the message once it is whole.
+    /// Adds a piece's payload. Returns the message once it is complete.
     pub(crate) fn take(&mut self, mut piece: Bytes, length_max: usize) -> Result<Option<Bytes>, FrameError> {
         if piece.len() <= PREFIX_BYTES {
             return Err(FrameError::Piece("it is empty"));
@@ -207,7 +209,7 @@ mod tests {
         (0..length).map(|n| (n * 31 + n / 251) as u8 ^ seed).collect()
     }
 
-    /// Pushes it in two parts.
+    /// Pushes a message, split into head and tail.
     fn push(outgoing: &mut Outgoing, order: Order, bytes: &[u8]) {
         let (head, tail) = bytes.split_at(bytes.len() / 7);
         outgoing.push(order, head.to_vec(), Bytes::copy_from_slice(tail));

@@ -1,4 +1,4 @@
-//! Keeps the log short: a problem that repeats itself is logged once, then counted, and logged again when it has ended.
+//! Log deduplication: a recurring problem is logged once, then only counted, and logged again when it has stopped.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -10,10 +10,10 @@ use crate::Channel;
 /// A problem that has not occurred for this long has ended. A peer that is away is dialed again within a second, and a
 /// handshake is given up after two.
 const QUIET_US: u64 = 10_000_000;
-/// The most problems that are remembered at a time. Reasons come from peers, so there may be any number.
+/// The limit on problems tracked at a time. Peers supply the reasons, so there could be any number.
 const KEPT_MAX: usize = 256;
 
-/// A problem: what, with which store, and why.
+/// Identifies a problem: the log message, the peer and the reason.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Trouble {
     /// The text in the log.

@@ -1,4 +1,5 @@
-//! The connections that a worker has for itself.
+//! Worker links: a separate connection to each peer for each worker thread, so that peer traffic does not all pass
+//! through one thread. The first worker opens them during the handshake, and hands them to the others.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +13,11 @@ use crate::close::Close;
 use crate::connection::{Connection, PAUSE_US_MIN, PENDING_BYTES_MAX, READ_BYTES_MAX};
 use crate::inbox::ReadEnd;
 
-/// A further connection beside the Raft channel to a store, on its way to the thread that drives it.
+/// An extra connection to a store besides the Raft channel, to be handed to the worker that drives it.
 ///
-/// Two nodes have one for each worker but the first, by the node that has more. They begin with the channel, and the
-/// caller [ends the channel](crate::Peers::sever) if one of them breaks. Messages on different ones keep no order.
+/// Two nodes have one for each worker but the first, counted on the node that has more workers. They are opened with
+/// the channel, and the caller [closes the channel](crate::Peers::sever) if one of them breaks. Messages on different
+/// links are not ordered.
 pub struct WorkerLink {
     pub(crate) store: StoreId,
     pub(crate) number: usize,
@@ -24,7 +26,7 @@ pub struct WorkerLink {
 }
 
 impl WorkerLink {
-    /// Counted from 1, and the same on both sides.
+    /// The link's number, counted from 1 and the same on both sides.
     #[must_use]
     pub fn number(&self) -> usize {
         self.number
@@ -39,12 +41,12 @@ impl WorkerLink {
         }
     }
 
-    /// Reads until the socket is empty, or has had its share.
+    /// Reads until the socket is empty, or up to `READ_BYTES_MAX`.
     fn read(&mut self, link: u64, is_ending: bool, around: &mut Around) -> Result<(), Close> {
         let (store, number, mut total) = (self.store, self.number, 0);
         loop {
             let end = self.connection.read(self.frame_bytes_max, &mut around.stats)?;
-            // Also without new bytes: some may have come with the handshake.
+            // Even if nothing was read: some bytes may have arrived with the handshake.
             self.connection
                 .take_messages(self.frame_bytes_max, &mut around.stats, |message| {
                     around.events.push(WorkerLinkEvent {
@@ -93,7 +95,7 @@ impl WorkerLink {
 pub struct WorkerLinkEvent {
     /// The peer.
     pub store: StoreId,
-    /// As in [`WorkerLinks::adopt`].
+    /// The caller's number for the channel, as given to [`WorkerLinks::adopt`].
     pub link: u64,
     /// See [`WorkerLink::number`].
     pub number: usize,
@@ -101,9 +103,9 @@ pub struct WorkerLinkEvent {
     pub what: Result<PeerMessage, String>,
 }
 
-/// The worker links that one thread drives, as another drives [`Peers`](crate::Peers).
+/// The worker links that one worker drives. The counterpart of [`Peers`](crate::Peers), which the first worker drives.
 pub struct WorkerLinks {
-    /// By store and number, each with its link.
+    /// By store and number, each with the caller's number for its channel.
     all: BTreeMap<(StoreId, usize), (u64, WorkerLink)>,
     /// Tokens are not reused, so a late event finds nothing.
     next_token: usize,
@@ -111,7 +113,7 @@ pub struct WorkerLinks {
     around: Around,
 }
 
-/// What all worker links of a thread work with.
+/// The state shared by all worker links of a thread.
 struct Around {
     registry: Registry,
     now_us: u64,
@@ -129,7 +131,7 @@ impl Around {
 }
 
 impl WorkerLinks {
-    /// It uses the tokens from this one on.
+    /// Creates an empty set that uses the `mio` tokens from `first_token` on.
     #[must_use]
     pub fn new(registry: Registry, first_token: usize) -> Self {
         Self {
@@ -145,7 +147,8 @@ impl WorkerLinks {
         }
     }
 
-    /// Takes a worker link, in place of an earlier one. `link` is the caller's number for the channel that it has begun with.
+    /// Takes over a worker link, replacing any earlier one. `link` is the caller's number for the channel that it was
+    /// opened with.
     pub fn adopt(&mut self, mut worker_link: WorkerLink, link: u64, now_us: u64) {
         let (place, token) = ((worker_link.store, worker_link.number), Token(self.next_token));
         self.next_token += 1;
@@ -174,7 +177,8 @@ impl WorkerLinks {
         });
     }
 
-    /// Sends pings, and closes the worker links that are silent or whose link is not the `current` one of their store.
+    /// Sends pings, and closes the worker links that are silent or whose channel is not the `current` one of their
+    /// store.
     pub fn on_timer(&mut self, now_us: u64, current: impl Fn(StoreId) -> Option<u64>) {
         let was_paused = now_us.saturating_sub(std::mem::replace(&mut self.timer_us, now_us)) >= PAUSE_US_MIN;
         let around = &mut self.around;
@@ -190,7 +194,8 @@ impl WorkerLinks {
         });
     }
 
-    /// Sends messages on the worker links with this number, with one write for each. Without a worker link they are lost.
+    /// Sends messages on the worker links with this number, with one write per link. Messages to a store without such a
+    /// link are dropped.
     pub fn send(&mut self, number: usize, messages: impl Iterator<Item = (StoreId, PeerMessage)>) {
         for (to, message) in messages {
             if let Some((_, worker_link)) = self.all.get_mut(&(to, number))
@@ -208,7 +213,7 @@ impl WorkerLinks {
         });
     }
 
-    /// What has happened, in order. The caller takes it out.
+    /// The events so far, in order. The caller drains them.
     #[inline]
     pub fn events(&mut self) -> &mut Vec<WorkerLinkEvent> {
         &mut self.around.events

@@ -1,4 +1,4 @@
-//! Connecting, exchanging, losing and finding each other again.
+//! Peers connect, exchange messages, detect lost connections and reconnect.
 
 use std::collections::BTreeMap;
 

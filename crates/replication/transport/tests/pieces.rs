@@ -1,4 +1,5 @@
-//! Long messages: others go between their pieces, what has an order keeps it, and older peers get them whole.
+//! Long messages: other messages are interleaved with their pieces, required orders are kept, and older peers get them
+//! in one frame.
 
 use quorate_proto::{Epoch, ForwardBody, Op, PeerMessage, RaftEnvelope, Request, SetCondition, SetExpiry};
 use quorate_raft::{Entry, Index, Message, MessageBody, Payload, ReplicaId, Term};
@@ -144,7 +145,7 @@ fn a_heartbeat_overtakes_what_is_under_way() {
     assert_eq!(net.node(2).downs(1), 0);
 }
 
-/// A peer by hand that speaks these versions, up.
+/// A connected fake peer that speaks these versions.
 fn by_hand(net: &mut Net, versions: (u16, u16)) -> ByHand {
     let address = net.add_with(config(1, &[]), std::collections::BTreeMap::new());
     let mut peer = ByHand::connect(address);

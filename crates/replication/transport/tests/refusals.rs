@@ -1,4 +1,4 @@
-//! Who is not talked to, and what is said about it.
+//! Handshakes and frames that must be refused, and the reasons that are reported.
 
 use std::collections::BTreeMap;
 
@@ -207,7 +207,7 @@ fn strangers_are_shown_the_door() {
     assert!(net.node(1).peers.is_up(StoreId(2)), "nothing else was disturbed");
 }
 
-/// Store 2 by hand, through the handshake with store 1.
+/// Takes a fake store 2 through the handshake with store 1.
 fn shaken(net: &mut Net) -> ByHand {
     let address = net.node(1).address();
     let mut by_hand = ByHand::connect(address);

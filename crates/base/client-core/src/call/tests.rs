@@ -1,4 +1,4 @@
-//! Commands and everything that can happen to them, without sockets.
+//! Tests of a command's retries under every kind of failure, without sockets.
 
 use super::*;
 

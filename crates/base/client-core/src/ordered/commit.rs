@@ -1,8 +1,8 @@
-//! The two phases of a commit.
+//! The client's side of Percolator's two-phase commit: prewrite all keys, then commit the primary, then the others.
 //!
-//! Keys are locked in ascending order, one batch after the other, so these transactions can wait for each other without a
-//! deadlock. The lowest key is the primary. The client knows no borders of shards: a shard that gets keys of another one
-//! says where the batch must be cut.
+//! Keys are locked in ascending order, one batch after the other, so these transactions can wait for each other without
+//! deadlock. The lowest key is the primary. The client does not know the shards' boundaries: a shard that gets keys of
+//! another one says where to cut the batch.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::resp::Reply;
 use crate::{Effect, Error, Moment, Reason, TransactionId, unexpected};
 
 const BATCH_KEYS: usize = 1024;
-/// A batch of one key may have more.
+/// The byte limit of a batch, unless it has only one key.
 const BATCH_BYTES: usize = 256 << 10;
 
 /// What a transaction does to a key.
@@ -31,18 +31,18 @@ pub(super) struct Commit<'a, L> {
     link: &'a L,
     start_ts: u64,
     life: Life,
-    /// When the lock of the primary key was last given its time.
+    /// When the primary key's lock was last taken or extended.
     renewed: Moment,
     /// Sorted.
     batches: Vec<Batch>,
 }
 
-/// How long locks live.
+/// The timing of a transaction's locks.
 #[derive(Clone, Copy)]
 pub(super) struct Life {
-    /// The start of the transaction, from which shards count.
+    /// The start of the transaction, from which shards count a lock's TTL.
     pub(super) begun: Moment,
-    /// From the client's last sign of life on.
+    /// How long a lock outlives the client's last heartbeat.
     pub(super) ttl: Duration,
 }
 
@@ -108,7 +108,8 @@ impl<'a, L: Link> Commit<'a, L> {
         let mut at = 0;
         while at < self.batches.len() {
             if let Err(error) = self.send(at, Phase::Prewrite).await {
-                // A batch with a conflict has no locks. To roll it back would only make more conflicts for others.
+                // A batch that conflicted has taken no locks. Rolling it back would only cause more conflicts for
+                // others.
                 self.batches
                     .truncate(at + usize::from(!has_code(&error, "CONFLICT")));
                 return Err(error);
@@ -118,7 +119,8 @@ impl<'a, L: Link> Commit<'a, L> {
         timestamp(self.link).await
     }
 
-    /// Only this client can commit the primary key. So the outcome is certain, whether the rollback arrives or not.
+    /// Rolls the transaction back. Only this client can commit the primary key, so the outcome is certain even if the
+    /// rollback is lost.
     async fn abort(&mut self, error: Error) -> Error {
         self.finish(0, Phase::Rollback).await;
         match error {
@@ -142,14 +144,15 @@ impl<'a, L: Link> Commit<'a, L> {
         Error::Unknown { reason, write: None }
     }
 
-    /// Removes the locks of a transaction that is decided. What fails is left to whoever meets them.
+    /// Commits or rolls back the batches from `at` on. Errors are ignored: other clients resolve any locks that are
+    /// left.
     async fn finish(&mut self, mut at: usize, phase: Phase) {
         while at < self.batches.len() && self.send(at, phase).await.is_ok() {
             at += 1;
         }
     }
 
-    /// Takes a batch through a phase. Its keys in other shards become the next batch.
+    /// Runs one phase for a batch. Keys that belong to other shards are split off as the next batch.
     async fn send(&mut self, at: usize, phase: Phase) -> Result<(), Error> {
         let mut retries = Retries::new(self.link);
         loop {
@@ -179,7 +182,8 @@ impl<'a, L: Link> Commit<'a, L> {
         }
     }
 
-    /// Prolongs the lock of the primary key once a third of its time is over. Others judge the transaction by that lock alone.
+    /// Extends the primary key's lock once a third of its TTL has passed. Others decide by that lock alone whether the
+    /// transaction is alive.
     async fn keep_alive(&mut self) -> Result<(), Error> {
         if self.link.now() - self.renewed < self.life.ttl / 3 {
             return Ok(());
@@ -193,7 +197,7 @@ impl<'a, L: Link> Commit<'a, L> {
         }
     }
 
-    /// For a lock that is taken or prolonged now.
+    /// The TTL for a lock that is taken or extended now.
     fn ttl_ms(&self) -> u64 {
         let ttl = self.life.ttl.saturating_add(self.link.now() - self.life.begun);
         u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)
@@ -232,7 +236,7 @@ mod tests {
 
     use super::*;
 
-    /// A cluster that takes 600 ms for each call, and notes its first words.
+    /// A mock cluster that takes 600 ms per call, and records each call's first arguments.
     struct Slow {
         calls: Mutex<Vec<String>>,
         heartbeat: i64,

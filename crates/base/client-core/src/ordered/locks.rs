@@ -1,4 +1,5 @@
-//! Gets the locks of other transactions out of the way.
+//! Percolator's lock resolution. A client that meets another transaction's lock asks that transaction's primary key for
+//! its status, and then commits the lock, rolls it back, or waits.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,7 @@ use super::{Link, Retries, has_code, number, string, timestamp, tuple, txn_comma
 use crate::resp::Reply;
 use crate::{Effect, Error, Reason};
 
-/// What a lock says of its transaction.
+/// The transaction that holds a lock.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Holder {
     start_ts: u64,
@@ -51,7 +52,7 @@ pub(super) async fn clear(link: &impl Link, locks: Vec<Reply>, retries: &mut Ret
     }
 }
 
-/// Returns whether the transaction has ended.
+/// Resolves one transaction's locks on `keys`. Returns false if it is still alive.
 async fn resolve(link: &impl Link, holder: Holder, keys: Vec<Bytes>, now_ts: u64) -> Result<bool, Error> {
     let is_pessimistic = holder.for_update_ts > 0;
     let mut question = txn_command("STATUS", &[holder.start_ts, holder.ttl_ms, now_ts]);

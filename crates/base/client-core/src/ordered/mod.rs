@@ -24,12 +24,12 @@ pub use range::{Pair, Range};
 pub use raw::Raw;
 pub use transaction::{Snapshot, Transaction, Txn};
 
-/// The way to a cluster, and a clock.
+/// The connection to a cluster, and a clock.
 pub trait Link: Clone {
-    /// Has any node run a command. [`Effect::Read`] stands for all that may run more than once.
+    /// Runs a command on any node. Use [`Effect::Read`] for every command that is safe to run more than once.
     fn call(&self, effect: Effect, words: &[Bytes]) -> impl Future<Output = Result<Reply, Error>> + Send;
 
-    /// Lets time pass.
+    /// Sleeps.
     fn sleep(&self, time: Duration) -> impl Future<Output = ()> + Send;
 
     /// The monotonic clock.
@@ -39,7 +39,7 @@ pub trait Link: Clone {
     fn patience(&self) -> Duration;
 }
 
-/// Growing pauses, until the link's patience ends.
+/// Retries with backoff, until the link's patience is used up.
 struct Retries {
     since: Moment,
     failures: u32,

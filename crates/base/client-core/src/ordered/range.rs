@@ -1,4 +1,4 @@
-//! What a scan asks for, and how it goes from page to page.
+//! Key ranges for scans, and paging through them.
 
 use std::ops::Bound;
 
@@ -14,7 +14,7 @@ const PAGE_PAIRS: usize = 1024;
 /// A key and its value.
 pub type Pair = (Bytes, Bytes);
 
-/// Keys in the order of their bytes, with a direction and a limit. Reading a page leaves the rest in it.
+/// A range of keys in byte order, with a direction and a limit. Reading a page shrinks it to the unread rest.
 ///
 /// ```
 /// # use quorate_client_core::ordered::Range;
@@ -77,7 +77,7 @@ impl Range {
         self
     }
 
-    /// Ends after so many pairs.
+    /// Returns at most this many pairs.
     pub fn limit(mut self, pairs: usize) -> Self {
         self.limit = pairs;
         self
@@ -108,7 +108,7 @@ impl Range {
         )
     }
 
-    /// Moves behind a page. Returns those of its pairs that are wanted, in order.
+    /// Advances past a page. Returns its pairs in scan order, up to the limit.
     pub(super) fn advance(&mut self, mut pairs: Vec<Pair>, cursor: Option<Bytes>) -> Vec<Pair> {
         pairs.sort();
         if self.is_reverse {

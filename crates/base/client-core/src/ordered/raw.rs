@@ -1,4 +1,4 @@
-//! Pairs without versions.
+//! The client for the raw key space: ordered key-value pairs without versions or transactions.
 
 use bytes::Bytes;
 
@@ -48,7 +48,7 @@ impl<L: Link> Raw<L> {
         self.call(Effect::Once, "DEL", vec![owned(key)]).await.map(drop)
     }
 
-    /// All pairs of a range. They are read [page](Self::page) by page, and so not at one moment.
+    /// All pairs of a range. They are read [page](Self::page) by page, so they are not a consistent snapshot.
     pub async fn range(&self, mut range: Range) -> Result<Vec<Pair>, Error> {
         let mut pairs = Vec::new();
         while let Some(page) = self.page(&mut range).await? {
@@ -57,8 +57,8 @@ impl<L: Link> Raw<L> {
         Ok(pairs)
     }
 
-    /// Takes the next pairs off a range, or returns `None` at its end. A page shows one moment, and may be empty. An error
-    /// leaves the range as it was.
+    /// Reads the next page and removes it from the range, or returns `None` at its end. Each page is consistent, and
+    /// may be empty. An error leaves the range unchanged.
     pub async fn page(&self, range: &mut Range) -> Result<Option<Vec<Pair>>, Error> {
         if range.is_exhausted() {
             return Ok(None);

@@ -1,4 +1,4 @@
-//! Transactions and snapshots, as programs use them.
+//! The transactional API: snapshot isolation on ordered keys, with writes buffered until the commit.
 
 #![allow(clippy::missing_errors_doc, reason = "`Error` explains them")]
 
@@ -20,7 +20,8 @@ pub struct Txn<L> {
     lock_ttl: Duration,
 }
 
-/// Reads one snapshot and its own writes. The cluster learns of the writes at the commit, so dropping it aborts it.
+/// An optimistic transaction, which reads one snapshot and its own writes. The writes are buffered until the commit, so
+/// dropping it aborts it.
 #[derive(Debug)]
 pub struct Transaction<L> {
     txn: Txn<L>,
@@ -34,7 +35,7 @@ pub struct Transaction<L> {
 pub struct Snapshot<L>(Transaction<L>);
 
 impl<L: Link> Txn<L> {
-    /// With locks that live for 3 s.
+    /// Creates the client, with a lock TTL of 3 s.
     pub fn new(link: L) -> Self {
         Self {
             link,
@@ -42,7 +43,8 @@ impl<L: Link> Txn<L> {
         }
     }
 
-    /// Sets how long a commit may stall before others can roll it back. They wait so long for a client that has died.
+    /// Sets how long a commit may stall before others can roll it back. That is also how long they wait for a client
+    /// that has died.
     #[must_use]
     pub fn lock_ttl(mut self, ttl: Duration) -> Self {
         self.lock_ttl = ttl;
@@ -90,8 +92,8 @@ impl<L: Link> Txn<L> {
         })
     }
 
-    /// Keeps the snapshots from a timestamp on readable for some time. Returns `false` if it is too late for that. It
-    /// replaces an earlier hold of that name, and a time of zero releases that.
+    /// Holds back garbage collection, so that snapshots from `timestamp` on stay readable for `time`. Returns `false`
+    /// if it is too late for that. Replaces an earlier hold with this name; a time of zero releases it.
     pub async fn hold(&self, name: &str, timestamp: u64, time: Duration) -> Result<bool, Error> {
         let ttl_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let mut words = txn_command("HOLD", &[timestamp, ttl_ms]);
@@ -145,8 +147,8 @@ impl<L: Link> Transaction<L> {
         Ok(pairs)
     }
 
-    /// Takes the next pairs off a range, or returns `None` at its end. A page may be empty. An error leaves the range as it
-    /// was.
+    /// Reads the next page and removes it from the range, or returns `None` at its end. A page may be empty. An error
+    /// leaves the range unchanged.
     pub async fn page(&self, range: &mut Range) -> Result<Option<Vec<Pair>>, Error> {
         if range.is_exhausted() {
             return Ok(None);
@@ -215,7 +217,7 @@ impl<L: Link> Transaction<L> {
     }
 }
 
-/// A snapshot has the methods of a transaction that only read.
+/// A snapshot has the read-only methods of a transaction.
 impl<L> std::ops::Deref for Snapshot<L> {
     type Target = Transaction<L>;
 

@@ -1,31 +1,33 @@
-//! One declaration for a type with bytes: the type, how it is written, how it is read, and how
-//! `docs/internals/formats-wire.md` draws it.
+//! The `wire!` macro: one declaration generates a type, its encoder and decoder, and the table that a test compares
+//! with `docs/internals/formats-wire.md`.
 
 use super::error::DecodeError;
 #[cfg(test)]
 use super::page::Page;
 use super::reader::Reader;
 
-/// The usual form of a type.
+/// Selects a type's default encoding.
 pub(crate) struct Usual;
 
-/// A type with a byte form. Some types have a second one, which `Form` names, such as [`Fixed`](super::Fixed).
+/// A type with a binary encoding. Some types have a second one, selected by the type parameter, such as
+/// [`Fixed`](super::Fixed).
 pub(crate) trait Wire<Form = Usual>: Sized {
-    /// The least number of bytes a value takes: bounds what a list's length field may make us reserve.
+    /// The minimum encoded size of a value. It bounds how much memory a list's length field can make the decoder
+    /// reserve.
     const BYTES_MIN: usize;
 
     /// Appends the value.
     fn put(&self, out: &mut Vec<u8>);
 
-    /// Reads one value and leaves the reader behind it. Errors about a value that has no fields name it `what`.
+    /// Decodes one value and advances the reader. `what` names the value in errors, unless it has named fields.
     fn take(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError>;
 
-    /// What `docs/internals/formats-wire.md` calls the type; draws its fields on the page.
+    /// Returns the type's name in `docs/internals/formats-wire.md`, and adds its table to `page`.
     #[cfg(test)]
     fn draw(page: &mut Page) -> String;
 }
 
-/// The least of some numbers.
+/// The minimum of some numbers, as a `const fn`.
 pub(crate) const fn least(numbers: &[usize]) -> usize {
     let (mut least, mut at) = (usize::MAX, 0);
     while at < numbers.len() {
@@ -37,15 +39,15 @@ pub(crate) const fn least(numbers: &[usize]) -> usize {
     least
 }
 
-/// Reads a value with which the input ends.
+/// Decodes a value that must use up the input.
 pub(crate) fn only<T: Wire>(mut reader: Reader<'_>, what: &'static str) -> Result<T, DecodeError> {
     let value = T::take(&mut reader, what)?;
     reader.finish(what)?;
     Ok(value)
 }
 
-/// Declares types with bytes. A struct's fields lie one behind the other, in the order of the declaration; an enum's
-/// variant begins with the byte that it is given.
+/// Declares types together with their encoding. A struct is encoded as its fields in the order of the declaration. An
+/// enum is encoded as the variant's tag byte, followed by its fields.
 ///
 /// ```text
 /// wire! {
@@ -60,11 +62,11 @@ pub(crate) fn only<T: Wire>(mut reader: Reader<'_>, what: &'static str) -> Resul
 /// }
 /// ```
 ///
-/// - `as Fixed`: the field has a form that is not the usual one of its type (see [`Wire`]).
-/// - `= 1 by set`: what follows the byte is written and read by the module `set`.
-/// - `wire! { extern: .. }`: the types are another crate's, and only get their bytes. The compiler says if a field or
-///   variant is missing.
-/// - `wire! { listed: .. }`: an enum without fields, with a list of its variants, `ALL`.
+/// - `as Fixed`: the field uses another encoding than its type's default (see [`Wire`]).
+/// - `= 1 by set`: the variant's fields are encoded and decoded by the module `set`.
+/// - `wire! { extern: .. }`: generates only the encoding, for types of another crate. A missing field or variant is a
+///   compile error.
+/// - `wire! { listed: .. }`: an enum without fields, which also gets a list of its variants, `ALL`.
 #[cfg_attr(
     not(test),
     allow(unused_macro_rules, reason = "some only draw the page, for a test")
@@ -173,7 +175,7 @@ macro_rules! wire {
             ),+ $(,)?
         }
     ) => {
-        // The field of a variant with parentheses is its field `0`: from here on all variants look alike.
+        // Treat the field of a tuple variant as a field named `0`, so that all variants look alike from here on.
         $crate::codec::wire!(@variants $name {
             $(
                 $variant {

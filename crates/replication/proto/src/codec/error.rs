@@ -52,7 +52,7 @@ pub enum DecodeProblem {
     /// A map or a set whose keys are not in strictly ascending order.
     #[error("keys out of order")]
     Order,
-    /// The value ended before the input did.
+    /// The input has this many bytes left after the value.
     #[error("{0} bytes behind the end")]
     Trailing(usize),
 }

@@ -1,4 +1,4 @@
-//! The bytes of numbers, byte strings, lists, maps and ids.
+//! The encodings of numbers, byte strings, lists, maps and ids.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,10 +12,10 @@ use super::error::DecodeError;
 use super::page::Page;
 use super::reader::Reader;
 
-/// The form of numbers that are large anyway, such as times and checksums: all their bytes, little-endian.
+/// Selects the fixed-size little-endian encoding, for numbers that are large anyway, such as times and checksums.
 pub(crate) struct Fixed;
 
-/// The usual form of a list that is never longer than this. Only the writer sees to it.
+/// The default encoding of a list, documented as having at most `MAX` elements. The decoder does not check that.
 pub(crate) struct AtMost<const MAX: usize>;
 
 #[inline]
@@ -88,7 +88,7 @@ macro_rules! little_endian {
     )+};
 }
 
-// A float may have any bits: one that is not finite is refused when it is applied, alike everywhere.
+// A float may have any bits. One that is not finite is refused when it is applied, identically on all replicas.
 little_endian!(
     u32 as Fixed,
     u64 as Fixed,
@@ -97,7 +97,7 @@ little_endian!(
     u128 as Usual
 );
 
-/// Numbers with a name.
+/// Implements `Wire` for newtypes of numbers.
 macro_rules! ids {
     ($($type:ident($inner:ident)),+ $(,)?) => {$(
         impl $crate::codec::Wire for $type {
@@ -153,7 +153,7 @@ impl Wire for bool {
     }
 }
 
-/// When read, a slice of the input and not a copy.
+/// Decoding returns a slice of the input, not a copy.
 impl Wire for Bytes {
     const BYTES_MIN: usize = 1;
     #[inline]
@@ -272,7 +272,7 @@ impl<T: Wire, const MAX: usize> Wire<AtMost<MAX>> for Vec<T> {
     }
 }
 
-/// Numbers of a fixed size, each with something else.
+/// A list of pairs whose first element has the fixed-size encoding.
 impl<T: Wire> Wire<Fixed> for Vec<(u64, T)> {
     const BYTES_MIN: usize = 1;
     fn put(&self, out: &mut Vec<u8>) {
@@ -302,7 +302,7 @@ impl<T: Wire> Wire<Fixed> for (u64, T) {
     }
 }
 
-/// In ascending order, so that it has one form only.
+/// Encoded in ascending order, so that the encoding is canonical.
 impl<T: Wire + Ord> Wire for BTreeSet<T> {
     const BYTES_MIN: usize = 1;
     fn put(&self, out: &mut Vec<u8>) {

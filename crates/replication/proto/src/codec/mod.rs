@@ -1,16 +1,18 @@
-//! The bytes of every type of this crate.
+//! The binary encoding of all types in this crate.
 //!
-//! Most types are declared with [`wire!`](declare), which writes the code. By hand are the head of a log entry
+//! Most types are declared with [`wire!`](declare), which generates the code. Handwritten are the header of a log entry
 //! (`command.rs`), the flags of a SET (`set.rs`), a node's roles (`roles.rs`) and the rows of the session table
 //! (`session.rs`).
 //!
-//! Conventions, the same everywhere ([`forms`]): a number is a varint (LEB128, shortest form only), except times and
-//! others that are large anyway, which are little-endian and have a fixed size; byte strings and lists begin with their
-//! length as a varint; an enum begins with a byte that says which variant it is; an option is a byte 0 or 1 and the value.
-//! Every value has exactly one form, so what decodes encodes to the same bytes again.
+//! The conventions are the same everywhere ([`encodings`]):
 //!
-//! Two places carry versions: what is stored begins with a version byte; what only travels is covered by the version that
-//! the peers' handshake agrees on.
+//! - A number is a varint (LEB128, minimal length only). Times and other numbers that are large anyway are fixed-size
+//!   little-endian.
+//! - Byte strings and lists begin with their length as a varint.
+//! - An enum begins with a tag byte, and an option with a byte 0 or 1.
+//! - Encodings are canonical: whatever decodes, encodes to the same bytes again.
+//!
+//! Stored values begin with a version byte. Messages do not: the peers' handshake agrees on a protocol version.
 
 mod declare;
 mod error;

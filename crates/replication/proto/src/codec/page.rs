@@ -1,4 +1,4 @@
-//! `docs/internals/formats-wire.md` against the declarations.
+//! A test that the tables in `docs/internals/formats-wire.md` match the `wire!` declarations.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::{
     OptimisticAnswer, PeerMessage, PlannedMove, Record, SessionWrite, ShardRow, StoreRow, TimedLockedSlots,
 };
 
-/// What gives the name of a type, and draws its fields.
+/// Returns a type's name, and adds its table to the page.
 type Draw = fn(&mut Page) -> String;
 
 /// The fields of a variant.
@@ -77,7 +77,7 @@ fn the_page_has_what_is_declared() {
     macro_rules! draw {
         ($($type:ident),+ $(,)?) => { $($type::draw(&mut page);)+ };
     }
-    // With all that these hold.
+    // Drawing a type also draws all types that it contains.
     draw!(PeerMessage, NodeMessage, Op, SessionWrite);
     draw!(Admission, Config, Delta, FirstState);
     draw!(StoreRow, ShardRow, PlannedMove, MoveRow, LossRow);

@@ -1,4 +1,4 @@
-//! The types of the consensus core: parts of messages, and stored.
+//! The encodings of the `quorate-raft` types, for messages and for storage.
 
 use bytes::Bytes;
 use quorate_raft::{

@@ -15,7 +15,7 @@ impl<'a> Reader<'a> {
         Reader { source, at: 0 }
     }
 
-    /// A reader that starts behind the first `at` bytes.
+    /// A reader that skips the first `at` bytes.
     pub(crate) fn starting_at(source: &'a Bytes, at: usize) -> Self {
         Reader {
             source,
@@ -96,7 +96,7 @@ impl<'a> Reader<'a> {
         let rest = &self.source[self.at..];
         let mut value = 0u64;
         for (position, &byte) in rest.iter().take(10).enumerate() {
-            // The tenth byte holds the 64th bit alone; a zero at the end is not the shortest form.
+            // The tenth byte may hold only the 64th bit, and a trailing zero byte is not minimal.
             if (position == 9 && byte > 1) || (position > 0 && byte == 0) {
                 return Err(self.error(what, DecodeProblem::Varint));
             }
@@ -131,7 +131,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// How many elements a list has. Each takes `bytes_min` at least: more than can be in what is left are refused.
+    /// Reads the length of a list whose elements take at least `bytes_min` each. Fails if the remaining input cannot
+    /// hold that many.
     pub(crate) fn count(&mut self, what: &'static str, bytes_min: usize) -> Result<usize, DecodeError> {
         let count = self.varint(what)?;
         let left = self.left();
@@ -141,7 +142,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// What a map or a set is read from is in strictly ascending order: it has one form only.
+    /// Checks that the keys of a map or set are strictly ascending, so that its encoding is canonical.
     pub(crate) fn ascending<T, K: Ord>(
         &self,
         what: &'static str,

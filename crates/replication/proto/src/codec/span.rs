@@ -1,11 +1,11 @@
-//! Addresses, and the spans of shards.
+//! The encodings of addresses, spans and key spaces.
 
 use bytes::Bytes;
 use quorate_request::{Address, KeySpace, OnDemand, Span, Unsplittable};
 
 use super::{DecodeError, DecodeProblem, Reader, Wire, put_varint, wire};
 
-/// In place of a slot, it announces an address in an ordered key space.
+/// Written in place of a slot, this marks an address in an ordered key space.
 const ORDERED: u64 = 1 << 16;
 
 wire! {
@@ -13,7 +13,7 @@ wire! {
     enum KeySpace { Raw = 1, Txn = 2 }
 }
 
-/// The number of an ordered key space, or the slot of a whole one.
+/// Encoded as the number of an ordered key space, or as the slot of an unsplittable one.
 impl Wire for OnDemand {
     const BYTES_MIN: usize = 1;
 

@@ -1,4 +1,4 @@
-//! What calls on ordered keys answer.
+//! The results of requests on ordered keys.
 
 use bytes::Bytes;
 
@@ -7,10 +7,10 @@ use crate::Answer;
 use crate::codec::{Fixed, wire};
 
 wire! {
-    /// What a call on ordered keys answers.
+    /// The result of an [`OrderedRead`](super::OrderedRead) or [`OrderedWrite`](super::OrderedWrite).
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum OrderedAnswer {
-        /// Done.
+        /// Success, without a value.
         Done = 1,
         /// Nothing was changed. A prewrite or a pessimistic lock has an error for each key that failed.
         /// Other calls have one.
@@ -24,18 +24,18 @@ wire! {
             /// What is left, in this shard or the following ones.
             rest: Option<KeyRange>,
         } = 5,
-        /// How a compare-and-swap went.
+        /// The result of a compare-and-swap.
         Swapped {
             /// Whether it has written.
             succeeded: bool,
             /// What the key held before.
             previous: Option<Bytes>,
         } = 6,
-        /// How a transaction stands.
+        /// The status of a transaction.
         Status(TxnStatus) = 7,
         /// The locks in a part of a range.
         Locks {
-            /// In the order of their keys. There may be none although the rest has some.
+            /// The locks, in key order. May be empty although the rest has some.
             locks: Vec<LockInfo>,
             /// What is left, in this shard or the following ones.
             rest: Option<KeyRange>,
@@ -49,14 +49,14 @@ wire! {
         Nothing = 0,
         /// A value.
         Value(Bytes) = 1,
-        /// The value depends on how this lock's transaction ends.
+        /// The key is locked, and its value depends on how that transaction ends.
         Locked(Box<LockInfo>) = 2,
     }
 
-    /// Pairs of one shard at one moment.
+    /// One page of a scan, read from a consistent state of one shard.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct ScanPage {
-        /// In the order of the scan; never with [`Found::Nothing`]. There may be none although the rest has some.
+        /// The pairs in scan order, never with [`Found::Nothing`]. May be empty although the rest has some.
         pub pairs: Vec<(Bytes, Found)>,
         /// What is left of the range.
         pub rest: Option<KeyRange>,
@@ -67,24 +67,24 @@ wire! {
     /// Why a page ends.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum Stop {
-        /// The shard has no more in the range. Any rest lies in other shards.
+        /// The shard has no more keys in the range. Any rest is in other shards.
         End = 0,
         /// It has as many pairs as were wanted.
         Limit = 1,
-        /// It has taken as many bytes, or as much work, as a page may.
+        /// The page has reached its limit on bytes or work.
         Budget = 2,
     }
 
-    /// A lock on a key.
+    /// A Percolator lock on a key.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct LockInfo {
         /// The key.
         pub key: Bytes,
-        /// The key to ask about the transaction.
+        /// The transaction's primary key, which decides its outcome.
         pub primary: Bytes,
-        /// The transaction.
+        /// The transaction's start timestamp, which identifies it.
         pub start_ts: u64 as Fixed,
-        /// How long the lock lives after the start; never 0.
+        /// The lock's time to live, counted from `start_ts`; never 0.
         pub ttl_ms: u64,
         /// 0 in an optimistic transaction.
         pub for_update_ts: u64,
@@ -99,13 +99,13 @@ wire! {
         Put = 0,
         /// A delete.
         Delete = 1,
-        /// The key is to stay as it is.
+        /// The key is locked without being changed.
         Lock = 2,
-        /// A prewrite is to follow.
+        /// A pessimistic lock, which a prewrite will replace.
         Pessimistic = 3,
     }
 
-    /// How a transaction stands, by its primary key.
+    /// The status of a transaction, according to its primary key.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum TxnStatus {
         /// It is alive.
@@ -116,14 +116,16 @@ wire! {
         RolledBack = 3,
         /// Its lock had expired, and this call has rolled it back.
         RolledBackExpired = 4,
-        /// It had left no trace, and this call has rolled it back.
+        /// The primary key had no lock or record of it, and this request has rolled it back.
         RolledBackMissing = 5,
-        /// It is older than the safe point and has left no trace. Locks that it still has are to be rolled back. If it has
-        /// none, it may have committed long ago.
+        /// It is older than the safe point, and no record of it is left. Any remaining locks must be rolled back. If it
+        /// has none, it may have committed long ago.
         Forgotten = 6,
-        /// Its pessimistic lock had expired, and this call has removed it. Only pessimistic locks may be removed for that.
+        /// Its pessimistic lock had expired, and this request has removed it. This permits removing its other
+        /// pessimistic locks only.
         PessimisticExpired = 7,
-        /// It has left no trace, and nothing was written. Only pessimistic locks may be removed for that.
+        /// The primary key had no lock or record of it, and nothing was written. This permits removing its pessimistic
+        /// locks only.
         PessimisticMissing = 8,
     }
 
@@ -133,14 +135,14 @@ wire! {
         /// Another transaction's lock is in the way.
         #[error("the key is locked by another transaction")]
         Locked(LockInfo) = 1,
-        /// The key was written, or a write of it was rolled back, too recently.
+        /// A write conflict: the key was written, or a write of it was rolled back, too recently.
         #[error("write conflict with transaction {start_ts}, which ended at {commit_ts}")]
         Conflict {
             /// The key.
             key: Bytes,
-            /// The transaction that did it. It may be the caller's own.
+            /// The start timestamp of the conflicting transaction, which may be the caller's own.
             start_ts: u64 as Fixed,
-            /// Its commit, or its start if it was rolled back.
+            /// Its commit timestamp, or its start timestamp if it was rolled back.
             commit_ts: u64 as Fixed,
         } = 2,
         /// The key must have no value, and has one.
@@ -158,17 +160,17 @@ wire! {
         /// The transaction cannot be rolled back.
         #[error("the transaction has committed already, at {commit_ts}")]
         Committed {
-            /// Its commit.
+            /// The commit timestamp.
             commit_ts: u64 as Fixed,
         } = 5,
         /// The primary key has no lock to prolong, or no trace of the transaction.
         #[error("the transaction was not found at its primary key")]
         TxnNotFound = 6,
-        /// The key that was asked about a transaction has this lock of it, which names another primary key.
+        /// The key given as primary has this lock of the transaction, which names another primary key.
         #[error("the key is not the primary key of the transaction")]
         PrimaryMismatch(LockInfo) = 7,
-        /// The call needs versions that may be gone. After a commit or a rollback this leaves open how an earlier attempt
-        /// has ended.
+        /// The request needs versions that may have been garbage collected. For a commit or rollback, this leaves the
+        /// outcome of an earlier attempt unknown.
         #[error("the timestamp is older than the safe point {safe_point}, below which versions are not kept")]
         TooOld {
             /// The shard's safe point.
@@ -177,7 +179,7 @@ wire! {
         /// The timestamps of the call cannot be right.
         #[error("timestamps must be below 2^64-1, and a commit's later than its start and the key's last version")]
         BadTimestamp = 9,
-        /// A key lies in another shard, perhaps since a split.
+        /// A key belongs to another shard, perhaps after a split.
         #[error("the keys of the call lie in more than one shard")]
         OutsideShard {
             /// The first such key.
@@ -243,7 +245,8 @@ impl LockInfo {
         self.key.len() + self.primary.len()
     }
 
-    /// Whether its time is over. Only the milliseconds of the timestamps count, and `u64::MAX` ends any lock.
+    /// Whether the lock's TTL has passed. Only the physical part of the timestamps counts, and `u64::MAX` expires any
+    /// lock.
     #[must_use]
     pub fn has_expired(&self, current_ts: u64) -> bool {
         let ms = |ts: u64| ts >> crate::TIMESTAMP_COUNT_BITS;

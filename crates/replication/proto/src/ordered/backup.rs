@@ -1,4 +1,5 @@
-//! Ordered keys in a backup. Files hold these bytes for years: see `docs/internals/formats-backup.md` before changing them.
+//! The encoding of ordered keys in a backup. Files hold these bytes for years: read `docs/internals/formats-backup.md`
+//! before changing them.
 
 use bytes::Bytes;
 

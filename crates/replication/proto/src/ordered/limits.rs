@@ -1,4 +1,5 @@
-//! How large calls and answers may be. Replicas judge entries by these numbers, so a change needs a `Feature`.
+//! Size limits of requests and answers. Replicas check log entries against these numbers, so changing one needs a
+//! `Feature`.
 
 use std::fmt;
 
@@ -7,7 +8,7 @@ use bytes::Bytes;
 use super::{KeyRange, OrderedError, OrderedRead, OrderedWrite};
 use crate::codec::wire;
 
-/// The longest key. The bound of a range may have one byte more, so that it can lie just behind any key.
+/// The longest key. A range bound may have one byte more, so that it can be the successor of any key.
 pub const KEY_BYTES_MAX: usize = 8 << 10;
 /// The longest value.
 pub const VALUE_BYTES_MAX: usize = 10 << 20;
@@ -73,7 +74,7 @@ impl fmt::Display for Limit {
 }
 
 impl OrderedWrite {
-    /// Checks the limits. The shard does so too; a front end spares the log by asking first.
+    /// Checks the limits. The shard does so too, but a front end that checks first keeps the request out of the log.
     ///
     /// # Errors
     /// The first limit that it exceeds.

@@ -1,7 +1,9 @@
-//! Calls on the two ordered key spaces, `raw` and `txn`. The kind of a call tells its key space.
+//! Requests on the two ordered key spaces: `raw`, a plain ordered key-value store, and `txn`, with MVCC and Percolator
+//! transactions. They correspond to TiKV's raw and transactional APIs. The kind of a request determines its key space.
 //!
-//! A call goes to one shard. If it names keys, all must lie there. If it names a range, the shard does a bounded part of
-//! it and answers with the rest, for which the caller repeats the call.
+//! The front ends send these requests for their clients. A request goes to one shard. If it names keys, all must belong
+//! to that shard. If it names a range, the shard processes a bounded part and returns the rest, for which the caller
+//! repeats the request.
 
 mod answer;
 mod backup;

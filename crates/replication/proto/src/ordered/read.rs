@@ -9,56 +9,58 @@ use crate::codec::{Fixed, wire};
 use crate::{ForwardBody, Query};
 
 wire! {
-    /// A read of ordered keys. Each names the [`OrderedAnswer`](super::OrderedAnswer) that it gets unless it is refused.
+    /// A read of ordered keys. Each variant names the [`OrderedAnswer`](super::OrderedAnswer) that it gets unless it is
+    /// refused.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum OrderedRead {
-        /// Answers `Values`.
+        /// Reads raw keys. Answers `Values`.
         RawGet {
             /// The column family.
             column: Column,
             /// The keys.
             keys: Vec<Bytes>,
         } = 1,
-        /// Answers `Page`.
+        /// Scans raw keys. Answers `Page`.
         RawScan {
             /// The column family.
             column: Column,
-            /// What is wanted.
+            /// The range and limits.
             scan: Scan,
         } = 2,
-        /// Answers `Values`.
+        /// Reads transactional keys at a timestamp. Answers `Values`.
         Get {
             /// The snapshot.
             at: ReadAt,
             /// The keys.
             keys: Vec<Bytes>,
         } = 3,
-        /// Answers `Page`. A locked key counts as a pair.
+        /// Scans transactional keys at a timestamp. Answers `Page`, in which a locked key counts as a pair.
         Scan {
             /// The snapshot.
             at: ReadAt,
-            /// What is wanted.
+            /// The range and limits.
             scan: Scan,
         } = 4,
-        /// Answers `Locks`.
+        /// Lists the locks of old transactions. Answers `Locks`.
         ScanLocks {
-            /// Where.
+            /// The keys to search.
             range: KeyRange,
-            /// Only locks of transactions that started at or before it.
+            /// Only locks of transactions that started at or before this timestamp.
             max_ts: u64 as Fixed,
             /// The most locks wanted; 0 for as many as one step finds.
             limit: u32,
         } = 5,
-        /// Looks for the first key of which a `Collect` may remove something. Answers `Page`, with at most that key.
+        /// For garbage collection: finds the first key of which a `Collect` may remove something. Answers `Page`, with
+        /// at most that key.
         FindOld {
-            /// Where.
+            /// The keys to search.
             range: KeyRange,
             /// The safe point.
             before_ts: u64 as Fixed,
         } = 6,
     }
 
-    /// A column family of the raw key space. Each has pairs of its own.
+    /// A column family of the raw key space. Each is a separate set of pairs.
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
     pub enum Column {
         /// `default`.
@@ -75,16 +77,17 @@ wire! {
     pub struct ReadAt {
         /// Commits at or before it are seen; `u64::MAX` for the newest.
         pub ts: u64 as Fixed,
-        /// Transactions that are known not to commit by then. Their locks are passed over.
+        /// The start timestamps of transactions known not to commit by `ts`. Their locks are ignored.
         pub ignored: BTreeSet<u64>,
-        /// Transactions that are known to have committed by then. Their locks are read as versions.
+        /// The start timestamps of transactions known to have committed by `ts`. Their locks are read as committed
+        /// versions.
         pub committed: BTreeSet<u64>,
     }
 
-    /// A page of pairs that is asked for.
+    /// A request for one page of a scan.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Scan {
-        /// Where, in either direction.
+        /// The keys to scan, in either direction.
         pub range: KeyRange,
         /// From the greatest key down.
         pub is_reverse: bool,
@@ -123,7 +126,7 @@ impl OrderedRead {
         }
     }
 
-    /// The key to whose shard it goes.
+    /// The key by which the request is routed to a shard.
     #[must_use]
     pub fn routing_key(&self) -> Bytes {
         match self {
@@ -146,7 +149,7 @@ impl Column {
     /// Every column family.
     pub const ALL: [Self; 3] = [Self::Default, Self::Write, Self::Lock];
 
-    /// What clients call it.
+    /// The name that clients use.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -156,7 +159,7 @@ impl Column {
         }
     }
 
-    /// The column family of this name. No name stands for `default`.
+    /// The column family with this name. An empty name means `default`.
     #[must_use]
     pub fn named(name: &[u8]) -> Option<Self> {
         let is_meant = |column: &Self| name.is_empty() || column.name().as_bytes() == name;

@@ -1,4 +1,5 @@
-//! Writes on ordered keys. A transaction is named by the timestamp of its start.
+//! Writes of ordered keys: raw writes, and the shard's side of Percolator's two-phase commit, which the client
+//! coordinates. A transaction is identified by its start timestamp.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,8 @@ use crate::codec::{Fixed, wire};
 use crate::{ForwardBody, Op};
 
 wire! {
-    /// A write on ordered keys. Each names the [`OrderedAnswer`](super::OrderedAnswer) that it gets unless it is refused.
+    /// A write of ordered keys. Each variant names the [`OrderedAnswer`](super::OrderedAnswer) that it gets unless it
+    /// is refused.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum OrderedWrite {
         /// Puts and deletes pairs, in order. Answers `Done`.
@@ -23,7 +25,7 @@ wire! {
         RawDeleteRange {
             /// The column family.
             column: Column,
-            /// Where.
+            /// The keys to delete.
             range: KeyRange,
         } = 2,
         /// Writes a key if it holds what is expected. Answers `Swapped`.
@@ -36,46 +38,49 @@ wire! {
             expected: Option<Bytes>,
             /// `None` deletes.
             value: Option<Bytes>,
-            /// It is refused if the previous value is longer.
+            /// The request is refused if the previous value is longer than this.
             bytes_max: u32,
         } = 3,
-        /// The first phase of a commit: locks keys and puts their values aside. Answers `Done`.
+        /// The first phase of a commit: checks for conflicts, locks the keys and stores their new values. Answers
+        /// `Done`.
         Prewrite(Prewrite) = 4,
-        /// The second phase: turns locks into versions. Answers `Done`.
+        /// The second phase: turns the locks into committed versions. Committing the primary key commits the
+        /// transaction. Answers `Done`.
         Commit {
             /// The transaction.
             start_ts: u64 as Fixed,
-            /// Taken after all prewrites were answered.
+            /// The commit timestamp, taken after all prewrites were answered.
             commit_ts: u64 as Fixed,
             /// The keys.
             keys: Vec<Bytes>,
         } = 5,
-        /// Gives keys up for good, also those whose prewrite has yet to arrive. Answers `Done`.
+        /// Rolls a transaction back on these keys, and blocks any prewrite of them that arrives later. Answers `Done`.
         Rollback {
             /// The transaction.
             start_ts: u64 as Fixed,
             /// The keys.
             keys: Vec<Bytes>,
         } = 6,
-        /// Asks a primary key about its transaction, and ends one that has expired. Answers `Status`.
+        /// Sent by a client that has met a lock: asks the primary key for the transaction's status, and rolls it back
+        /// if it has expired. Answers `Status`.
         CheckStatus(CheckStatus) = 7,
-        /// Finishes the locks that ended transactions have left in a range. Answers `Step`.
+        /// Commits or rolls back the locks that decided transactions have left in a range. Answers `Step`.
         Resolve {
-            /// Where.
+            /// The keys to search.
             range: KeyRange,
             /// For each transaction the timestamp of its commit, or `None` if it was rolled back.
             outcomes: BTreeMap<u64, Option<u64>>,
         } = 8,
-        /// Finishes the locks that an ended transaction has left on these keys. Answers `Done`.
+        /// Commits or rolls back the locks that one decided transaction has left on these keys. Answers `Done`.
         ResolveKeys {
             /// The transaction.
             start_ts: u64 as Fixed,
-            /// `None` if it was rolled back.
+            /// The commit timestamp; `None` if the transaction was rolled back.
             commit_ts: Option<u64>,
             /// The keys.
             keys: Vec<Bytes>,
         } = 9,
-        /// Keeps other writers from keys until the prewrite. Answers `Values`.
+        /// Locks keys against other writers until the prewrite. Answers `Values`.
         PessimisticLock(PessimisticLock) = 10,
         /// Removes pessimistic locks. The transaction may take them again. Answers `Done`.
         PessimisticRollback {
@@ -86,33 +91,34 @@ wire! {
             /// The keys.
             keys: Vec<Bytes>,
         } = 11,
-        /// Prolongs the lock of a primary key. Answers `Status`, which is `Locked`.
+        /// Extends the TTL of a primary key's lock while its client is alive. Answers `Status`, which is `Locked`.
         Heartbeat {
             /// The key.
             primary: Bytes,
             /// The transaction.
             start_ts: u64 as Fixed,
-            /// The lock lives at least so long after the start.
+            /// The lock's new minimum TTL, counted from `start_ts`.
             ttl_ms: u64,
         } = 12,
-        /// Removes keys with their locks and all versions, whoever still reads them. Answers `Step`.
+        /// Removes keys with their locks and all versions, regardless of any readers. Answers `Step`.
         DestroyRange {
-            /// Where.
+            /// The keys to remove.
             range: KeyRange,
         } = 13,
         /// Raises the shard's safe point. Older reads and new locks of older transactions are
         /// refused from then on. Answers `Step`.
         RaiseSafePoint {
-            /// The shards.
+            /// Selects the shards: all that overlap this range.
             range: KeyRange,
-            /// A timestamp of the past.
+            /// The new safe point, which must be in the past.
             ts: u64 as Fixed,
         } = 14,
-        /// Removes what no reader at the shard's safe point or later can see. Answers `Step`.
+        /// MVCC garbage collection: removes the versions that no reader at or after the shard's safe point can see.
+        /// Answers `Step`.
         Collect {
-            /// Where.
+            /// The keys to collect.
             range: KeyRange,
-            /// All locks of older transactions were resolved, in all shards. Nothing newer is removed.
+            /// All locks of transactions older than this have been resolved, in all shards. Nothing newer is removed.
             resolved_ts: u64 as Fixed,
         } = 15,
     }
@@ -122,13 +128,13 @@ wire! {
     pub struct Prewrite {
         /// The transaction.
         pub start_ts: u64 as Fixed,
-        /// The key whose commit decides it, in any shard.
+        /// The primary key, whose commit decides the transaction. It may be in any shard.
         pub primary: Bytes,
-        /// How long the locks live after the start.
+        /// The locks' TTL, counted from `start_ts`.
         pub ttl_ms: u64,
         /// 0 in an optimistic transaction.
         pub for_update_ts: u64,
-        /// Of several for one key, the last counts.
+        /// The changes. Of several for one key, the last wins.
         pub mutations: Vec<Mutation>,
     }
 
@@ -137,35 +143,36 @@ wire! {
     pub struct Mutation {
         /// The key.
         pub key: Bytes,
-        /// What becomes of it.
+        /// The change to the key.
         pub change: Change,
-        /// What protects it from other writers.
+        /// The conflict check for the key.
         pub guard: Guard,
     }
 
-    /// What becomes of a key.
+    /// A transaction's change to one key.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum Change {
-        /// It gets this value.
+        /// Sets the key to this value.
         Put(Bytes) = 0,
-        /// It loses its value.
+        /// Deletes the key.
         Delete = 1,
-        /// It keeps its value, but conflicts like a write.
+        /// Keeps the value, but conflicts like a write.
         Lock = 2,
-        /// It gets this value, and must have none.
+        /// Sets the key, which must not exist.
         Insert(Bytes) = 3,
-        /// It must have no value, and is not locked.
+        /// Checks that the key does not exist, without locking it.
         CheckAbsent = 4,
     }
 
-    /// What a prewrite demands of a key.
+    /// The conflict check that a prewrite makes for a key.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum Guard {
-        /// Nobody has written it since the start: the optimistic way.
+        /// Optimistic: the key must not have been written since `start_ts`.
         SinceStart = 0,
-        /// The transaction has a pessimistic lock on it.
+        /// The transaction must hold a pessimistic lock on the key.
         Locked = 1,
-        /// Nobody has written it since `for_update_ts`: for keys that a pessimistic transaction does not lock.
+        /// The key must not have been written since `for_update_ts`. For keys that a pessimistic transaction does not
+        /// lock.
         SinceForUpdate = 2,
     }
 
@@ -176,9 +183,10 @@ wire! {
         pub primary: Bytes,
         /// The transaction.
         pub start_ts: u64 as Fixed,
-        /// The timestamp by which a lock has expired or not. `u64::MAX` ends any lock.
+        /// The current timestamp, against which the TTL is checked. `u64::MAX` expires any lock.
         pub current_ts: u64 as Fixed,
-        /// A transaction without a trace is rolled back. Otherwise its prewrite may still arrive.
+        /// Whether to roll back a transaction of which there is no lock or record. Otherwise its prewrite may still
+        /// arrive.
         pub rolls_back_missing: bool,
         /// The asker has met a pessimistic lock. Its transaction may have chosen another primary key since, so it is not
         /// rolled back unless it has prewritten this one.
@@ -190,23 +198,23 @@ wire! {
     pub struct PessimisticLock {
         /// The transaction.
         pub start_ts: u64 as Fixed,
-        /// The key whose commit will decide it.
+        /// The primary key, whose commit will decide the transaction.
         pub primary: Bytes,
-        /// How long the locks live after the start.
+        /// The locks' TTL, counted from `start_ts`.
         pub ttl_ms: u64,
-        /// A later write is a conflict.
+        /// A write after this timestamp is a conflict.
         pub for_update_ts: u64 as Fixed,
         /// The keys, each with whether it must have no value.
         pub keys: Vec<(Bytes, bool)>,
-        /// Otherwise values are answered as empty.
+        /// Whether to return the keys' values. Otherwise they are returned as empty.
         pub returns_values: bool,
-        /// It is refused if the values are longer in all.
+        /// The request is refused if the values are longer than this in total.
         pub bytes_max: u32,
     }
 }
 
 impl OrderedWrite {
-    /// Its kind, for people.
+    /// The kind of write, as text for people.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
@@ -237,7 +245,7 @@ impl OrderedWrite {
         )
     }
 
-    /// The keys that must lie in its shard.
+    /// The keys that the write names, which must all belong to one shard.
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
         (0..).map_while(move |at: usize| match self {
             Self::RawWrite { changes, .. } => changes.get(at).map(|(key, _)| key),
@@ -292,15 +300,15 @@ impl OrderedWrite {
         }
     }
 
-    /// The key to whose shard it goes.
+    /// The key by which the request is routed to a shard.
     #[must_use]
     pub fn routing_key(&self) -> Bytes {
         let start = self.range().map(|range| &range.start);
         start.or(self.keys().next()).cloned().unwrap_or_default()
     }
 
-    /// Whether a full store takes it. It brings no value, and space is only freed by deletes that are committed and
-    /// collected.
+    /// Whether a full store accepts this write: any that carries no value, since freeing space takes deletes, commits
+    /// and garbage collection.
     #[must_use]
     pub fn frees_space(&self) -> bool {
         match self {

@@ -1,4 +1,4 @@
-//! Of the controller: commands, questions, and what it answers.
+//! Generators of the controller's commands, queries and answers.
 
 use bytes::Bytes;
 use quorate_proto::{

@@ -1,4 +1,4 @@
-//! Every form of bytes under one roof: a name, the bytes of a generated value, and decode-then-encode.
+//! A table of all top-level encodings, each with a name, a generator and a decode-then-encode function.
 
 use bytes::Bytes;
 use quorate_proto::ordered::OrderedPiece;
@@ -7,7 +7,7 @@ use quorate_proto::*;
 use super::Gen;
 use super::ordered::{MESSAGES, PIECES};
 
-/// One form: generates a value's bytes, and decodes bytes and encodes them again.
+/// One encoding: `generate` makes the bytes of a random value, and `again` decodes bytes and re-encodes them.
 pub(crate) struct Form {
     pub(crate) name: &'static str,
     pub(crate) generate: fn(&mut Gen) -> Vec<u8>,
@@ -83,7 +83,7 @@ macro_rules! row {
     };
 }
 
-/// All of them.
+/// All encodings.
 pub(crate) const FORMS: &[Form] = &[
     Form {
         name: "command",

@@ -1,4 +1,4 @@
-//! Of a coordinator and its shards.
+//! Generators of the messages between the cross-shard coordinator and its shards.
 
 use quorate_proto::*;
 use quorate_request::{Address, Span};
@@ -6,10 +6,10 @@ use quorate_storage::ShardId;
 
 use super::Gen;
 
-/// The kinds of [`Gen::hold_message`].
+/// The number of kinds that [`Gen::lock_message`] generates.
 pub(crate) const HOLD_MESSAGES: u64 = 9;
 
-/// The kinds of [`Gen::coordinator_message`].
+/// The number of kinds that [`Gen::coordinator_message`] generates.
 pub(crate) const COORDINATOR_MESSAGES: u64 = 5;
 
 impl Gen {

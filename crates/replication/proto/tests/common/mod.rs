@@ -1,4 +1,4 @@
-//! Seeded generators of every type with bytes, for the tests beside this directory.
+//! Seeded generators of every encodable type, shared by the tests of this crate.
 
 use bytes::Bytes;
 use quorate_proto::{
@@ -58,7 +58,7 @@ pub(crate) fn plain_set(stamp_ms: u64, key: &'static str, value: &'static str) -
     Command::new(stamp_ms, None, op).encode_to_bytes()
 }
 
-/// What it makes is decided by its seed.
+/// Generates values deterministically from a seed.
 pub(crate) struct Gen(SplitMix64);
 
 pub(crate) const OPS: u64 = 18;
@@ -69,7 +69,7 @@ pub(crate) const PEER_MESSAGES: u64 = 11;
 pub(crate) const CONTROL_COMMANDS: u64 = 15;
 pub(crate) const CONTROL_QUERIES: u64 = 11;
 pub(crate) const QUEUE_MESSAGES: u64 = 7;
-/// Kinds of node messages.
+/// The number of kinds of node messages.
 pub(crate) const NODE_MESSAGES: u64 = 4;
 
 impl Gen {
@@ -599,7 +599,7 @@ impl Gen {
             },
         }
     }
-    /// Of the messages about who holds a shard.
+    /// One of the messages about a shard's members.
     pub(crate) fn placement(&mut self, kind: u64) -> PeerMessage {
         match kind % 3 {
             0 => PeerMessage::ShardInfo(self.shard_info()),
@@ -612,7 +612,7 @@ impl Gen {
             }
         }
     }
-    /// Of the two messages between a store and the controller's leader.
+    /// One of the two messages between a store and the controller's leader.
     pub(crate) fn heartbeat(&mut self, kind: u64) -> PeerMessage {
         if kind.is_multiple_of(2) {
             return PeerMessage::HeartbeatAnswer(HeartbeatAnswer {
@@ -675,7 +675,7 @@ impl Gen {
             load: self.option(Self::u64),
         }
     }
-    /// Of the three messages about a store's or replica's own state.
+    /// One of the three messages about a store's or replica's own state.
     pub(crate) fn health(&mut self, kind: u64) -> PeerMessage {
         match kind % 3 {
             0 => PeerMessage::TermQuery(TermQuery {

@@ -1,4 +1,4 @@
-//! Of ordered key spaces and reads from followers. Each list has one value of every kind.
+//! Generators for ordered key spaces and follower reads. Each list has one value of every kind.
 
 use quorate_proto::ordered::*;
 use quorate_proto::{
@@ -324,7 +324,7 @@ impl Gen {
             holds: holds.into_iter().collect(),
         }
     }
-    /// If the list is too short, `kind` becomes the place in the next one.
+    /// Generates the value at index `kind`. If the list is too short, reduces `kind` to an index into the next list.
     fn nth<T>(&mut self, list: &[Make<T>], kind: &mut usize) -> Option<T> {
         let value = list.get(*kind).map(|make| make(self));
         *kind = kind.saturating_sub(list.len());

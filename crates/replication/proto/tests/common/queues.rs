@@ -1,4 +1,4 @@
-//! Of scripts, blocking commands and publish/subscribe.
+//! Generators of the messages for scripts, blocking commands and publish/subscribe.
 
 use quorate_proto::{
     ForwardBody, KeyEventsSetting, Op, PeerMessage, PubSubMessage, Publication, Published, Query, Ran,
@@ -9,7 +9,7 @@ use quorate_storage::ShardId;
 use super::Gen;
 
 impl Gen {
-    /// Of the four queries and the three messages.
+    /// One of the four queries and the three messages.
     pub(crate) fn queue_message(&mut self, kind: u64) -> PeerMessage {
         match kind % super::QUEUE_MESSAGES {
             kind @ 0..4 => {

@@ -1,4 +1,4 @@
-//! Of shards that lost their majority.
+//! Generators of the messages of unsafe recovery.
 
 use quorate_proto::{
     ControlCommand, ControlQuery, Left, LossRow, Op, PeerMessage, Query, Recovery, Survivor,
@@ -10,7 +10,7 @@ use quorate_storage::{ShardId, StoreId};
 use super::Gen;
 
 impl Gen {
-    /// Of the two messages between the controller's leader and a store.
+    /// One of the two messages between the controller's leader and a store.
     pub(crate) fn recovery_message(&mut self, kind: u64) -> PeerMessage {
         if kind.is_multiple_of(2) {
             PeerMessage::Survivors(self.list(Gen::survivor))

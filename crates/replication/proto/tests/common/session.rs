@@ -1,4 +1,4 @@
-//! Of a shard's session table.
+//! Generators of the rows of a shard's session table.
 
 use quorate_proto::{AnswerRow, HeldAnswer, Kept, Outcome, SessionRow, SessionTotals};
 

@@ -1,7 +1,7 @@
-//! The few file operations that the Raft log needs. The simulator implements them too, so that the real log code runs
-//! on a disk that loses and tears data.
+//! The file system operations that the Raft log needs, as a trait. The simulator implements it too, so that the real
+//! log code runs on a disk that loses and tears data.
 //!
-//! Calls block; the caller chooses the thread (docs/adr/0001).
+//! All calls block; the caller chooses the thread (docs/adr/0001).
 
 use std::io;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub trait Disk {
     /// Creates a file of `len` zero bytes, allocated on the device, so that later writes inside it need no
     /// allocation. Neither content nor name is durable before `sync` and `sync_dir`.
     fn create(&self, name: &str, len: u64) -> io::Result<Self::File>;
-    /// Makes a file longer, as [`Disk::create`] would have: with allocated zeros up to `len`.
+    /// Extends a file to `len` with allocated zeros, like [`Disk::create`].
     fn extend(&self, file: &Self::File, len: u64) -> io::Result<()>;
     /// The file's length in bytes.
     fn len(&self, file: &Self::File) -> io::Result<u64>;
@@ -47,19 +47,19 @@ pub trait Disk {
     fn sync(&self, file: &Self::File) -> io::Result<()>;
     /// Makes creations, renames and removals durable.
     fn sync_dir(&self) -> io::Result<()>;
-    /// Renames over whatever has the new name.
+    /// Renames a file, replacing any file that has the new name.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
-    /// Bytes that files may still grow by. An error means that this is unknown, not that there are none.
+    /// The free space in bytes. An error means that it is unknown, not that the disk is full.
     fn available(&self) -> io::Result<u64>;
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// The name under which an operator finds a file in the directory.
+    /// The file's actual name in the directory, including any prefix. Used in error messages.
     fn whole_name(&self, name: &str) -> String {
         name.to_owned()
     }
 }
 
-/// For a disk that a log shares with other files in the same directory.
+/// Lets several users share one directory.
 impl<D: Disk> Disk for Arc<D> {
     type File = D::File;
     fn list(&self) -> io::Result<Vec<String>> {

@@ -1,4 +1,4 @@
-//! A directory that is only read. Writes stay in memory.
+//! A copy-on-write overlay over a directory: reads come from the real files, and writes stay in memory.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::Disk;
 
-/// Changes are kept in pieces of this size.
+/// The granularity of copy-on-write.
 const PAGE_BYTES: u64 = 4096;
 
 /// The files of a directory as they were when it was opened. Changes stay in memory. `quorate debug` uses it to open a
@@ -22,10 +22,10 @@ pub struct OverlayDisk {
 /// An open file.
 pub type OverlayFile = Arc<Mutex<Overlaid>>;
 
-/// A file's bytes: those on the device, and the changed pages.
+/// The contents of an overlay file: the real file plus the modified pages.
 #[derive(Debug, Default)]
 pub struct Overlaid {
-    /// The file, and how much of it counts.
+    /// The real file, and its length when it was opened.
     beneath: Option<(File, u64)>,
     bytes: u64,
     pages: BTreeMap<u64, Vec<u8>>,
@@ -36,7 +36,7 @@ impl OverlayDisk {
     ///
     /// # Errors
     ///
-    /// If it or one of its files cannot be read.
+    /// If the directory or one of its files cannot be read.
     pub fn open(path: impl AsRef<Path>) -> io::Result<Self> {
         let mut files = BTreeMap::new();
         for entry in std::fs::read_dir(path)? {
@@ -96,7 +96,7 @@ fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
     of.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The pages that `[offset, offset + bytes)` touches: number, range inside the page.
+/// The pages that `[offset, offset + bytes)` touches, each as its number and the range within it.
 fn pages(offset: u64, bytes: usize) -> impl Iterator<Item = (u64, std::ops::Range<usize>)> {
     let end = offset + bytes as u64;
     (offset / PAGE_BYTES..end.div_ceil(PAGE_BYTES)).map(move |number| {
@@ -209,7 +209,7 @@ mod tests {
         let file = disk.open("a").unwrap();
         let mut expected = content.clone();
 
-        // Within a page, over two bounds, and behind the end.
+        // Within one page, across two page boundaries, and past the end of the file.
         for (offset, bytes) in [(10, 5), (4000, 5000), (9_990, 300)] {
             let data = vec![0xAB; bytes];
             disk.write_at(&file, offset, &data).unwrap();

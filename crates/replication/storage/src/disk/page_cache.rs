@@ -1,12 +1,12 @@
-//! Calls about Linux's page cache. On other systems they do nothing.
+//! System calls that control Linux's page cache. On other systems they do nothing.
 
 use std::fs::File;
 use std::ops::Range;
 
-/// Has a part of a file written, without waiting for it. The pages stay cached.
+/// Starts asynchronous writeback of a part of a file (`sync_file_range`). The pages stay cached.
 ///
-/// A sync of 16 MiB at once holds up the syncs of the Raft log on the same device, 1 ms for each MiB. So the file system is
-/// asked early to write small pieces, and the sync finds little left to do. It also reports any error.
+/// Syncing 16 MiB at once delays the Raft log's syncs on the same device by about 1 ms per MiB. Writing back small
+/// pieces early leaves little for the file's final sync to do. That sync also reports any write error.
 #[cfg(target_os = "linux")]
 #[expect(
     unsafe_code,
@@ -30,7 +30,8 @@ pub(crate) fn begin_to_write(file: &File, bytes: Range<u64>) {
     );
 }
 
-/// Reads a part of a file if the page cache has all of it, and the file system can tell.
+/// Reads a part of a file without blocking (`RWF_NOWAIT`). Returns `None` unless all of it is in the page cache and the
+/// file system supports the flag.
 #[cfg(target_os = "linux")]
 pub(crate) fn read_if_cached(file: &File, offset: u64, len: usize) -> Option<Vec<u8>> {
     use rustix::io::{ReadWriteFlags, preadv2};

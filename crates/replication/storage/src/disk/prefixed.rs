@@ -1,11 +1,11 @@
-//! A part of a directory: the files whose names begin alike.
+//! A namespace within a directory, so that the Raft logs of several workers can share it.
 
 use std::io;
 use std::sync::Arc;
 
 use super::Disk;
 
-/// The files of another disk whose names begin with a prefix, under the rest of their names.
+/// A view of another disk that shows only the files whose names have a prefix, with the prefix removed.
 #[derive(Debug)]
 pub struct PrefixedDisk<D> {
     disk: Arc<D>,
@@ -13,7 +13,7 @@ pub struct PrefixedDisk<D> {
 }
 
 impl<D> PrefixedDisk<D> {
-    /// With an empty prefix it has all files.
+    /// Creates the view. An empty prefix selects all files.
     pub fn new(disk: Arc<D>, prefix: &str) -> Self {
         Self {
             disk,

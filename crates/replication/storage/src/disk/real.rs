@@ -1,4 +1,4 @@
-//! Files in a directory of the operating system.
+//! The production [`Disk`]: a directory of the operating system, protected by a lock file.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
@@ -9,8 +9,8 @@ use super::{Disk, Shrinker};
 
 /// The file that is locked while the directory is in use.
 const LOCK_FILE: &str = "LOCK";
-/// New files are filled in pieces of this size. The page cache keeps the file in such pieces, and each later small
-/// write looks through a whole one: with 1 MiB a write costs 3.4 us of CPU, with 16 KiB 1.1 us (ext4, Linux 6.18).
+/// New files are zero-filled in writes of this size. The page cache keeps the file in units of the same size, and every
+/// later small write walks a whole unit: it costs 3.4 us of CPU with 1 MiB, and 1.1 us with 16 KiB (ext4, Linux 6.18).
 const ZEROS_LEN: usize = 16 << 10;
 
 /// A directory that only this process uses.

@@ -1,9 +1,9 @@
-//! Frees the space of removed files in small steps.
+//! Rate-limited file deletion, similar to RocksDB's delete scheduler.
 //!
-//! With the mount option `discard` the file system tells the device which blocks are free. Then the removal of a large
-//! file, and every sync on the device meanwhile, waits until the device has processed all of them: 40 ms for 64 MiB, as
-//! long as it takes to write them. But a file that is still open keeps its blocks when its name is removed. So large
-//! files are opened and handed over here before they are removed, and this thread truncates them bit by bit.
+//! With the mount option `discard`, the file system tells the device which blocks were freed. Removing a large file
+//! then stalls every sync on the device until it has processed them: 40 ms for 64 MiB, as long as writing them takes.
+//! An open file keeps its blocks when it is unlinked, though. So callers open a large file before removing it and hand
+//! it to a background thread, which truncates it step by step.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -15,18 +15,17 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// Bytes that are freed in one step, and the pause between two steps: 100 MiB/s at most. A step took 1 ms, and 0.3 ms
-/// even if it frees next to nothing.
+/// The bytes freed per step, and the pause between steps: at most 100 MiB/s. A step takes about 1 ms, and 0.3 ms even
+/// if it frees almost nothing.
 const STEP_BYTES: u64 = 1 << 20;
 const REST: Duration = Duration::from_millis(10);
-/// How often files are checked that still have a name.
+/// How often the thread checks whether the files that it holds have been unlinked.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// The most files that wait until they have no name, and the most that wait to be taken. The space of any others is
-/// freed at once.
+/// The limit on files waiting to be unlinked, and on files queued in the channel. The space of further files is freed
+/// at once.
 const FILES_MAX: usize = 128;
 
-/// A handle of the thread. With the last one the thread ends, and the space of the files that are left is freed at
-/// once.
+/// A handle to the background thread. Dropping the last handle stops the thread and frees the remaining files at once.
 #[derive(Clone, Debug)]
 pub(crate) struct Shrinker {
     files: SyncSender<File>,
@@ -50,9 +49,7 @@ impl Drop for Thread {
 }
 
 impl Shrinker {
-    /// # Errors
-    ///
-    /// The system gives no thread.
+    /// Starts the background thread.
     pub(crate) fn begin() -> io::Result<Self> {
         let (files, handed_over) = sync_channel(FILES_MAX);
         let mut thread = Thread::default();
@@ -63,7 +60,8 @@ impl Shrinker {
         Ok(Self { files, _thread })
     }
 
-    /// Takes a file, open for writing, that was removed or is about to be. It is not changed while it has a name.
+    /// Hands over a file, open for writing, that was removed or is about to be. It is truncated only once it is
+    /// unlinked.
     pub(crate) fn take(&self, file: File) {
         let _ = self.files.try_send(file);
     }
@@ -106,7 +104,7 @@ fn shrink(file: &File, mut bytes: u64, is_over: &AtomicBool) {
 
 #[cfg(test)]
 impl Shrinker {
-    /// A handle without a thread, and the files that it is given.
+    /// A handle without a thread, and the receiver of the files handed to it.
     pub(crate) fn idle() -> (Self, Receiver<File>) {
         let (files, handed_over) = sync_channel(FILES_MAX);
         let _thread = Arc::default();

@@ -1,11 +1,12 @@
-//! A disk in memory that forgets and tears what was not synced, and fails when told to.
+//! A simulated in-memory disk with fault injection, which loses and tears unsynced writes.
 //!
-//! A file's durable content and what processes see (the page cache) are two things. A write changes the
-//! second; a sync carries it to the first. Power loss ([`SimDisk::crash`]) keeps of each write that was not
-//! synced all, nothing or any of its 512-byte sectors, and of the directory operations that were not synced a
-//! prefix. Killing the process ([`SimDisk::process_kill`]) loses nothing and makes nothing durable. After a
-//! failed sync the writes are *in doubt*, as on Linux: they count as clean, so no later sync carries them, yet
-//! power loss may keep or forget them. Everything follows from the seeds given.
+//! Each file has durable contents and cached contents (the page cache), which is what processes see. A write changes
+//! the cache, and a sync makes it durable. A power loss ([`SimDisk::crash`]) keeps all, none or a random subset of the
+//! 512-byte sectors of each unsynced write, and a prefix of the unsynced directory operations. Killing the process
+//! ([`SimDisk::process_kill`]) loses nothing and makes nothing durable.
+//!
+//! After a failed sync the writes are *in doubt*, as on Linux: their pages count as clean, so no later sync writes
+//! them, and a power loss may keep or lose them. All randomness comes from the given seeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -15,16 +16,16 @@ use quorate_random::SplitMix64;
 
 use super::Disk;
 
-/// What the device writes whole or not at all.
+/// The unit that the device writes atomically.
 const SECTOR: usize = 512;
 
-/// The simulated disk; clones are handles of the same one.
+/// The simulated disk. Clones refer to the same disk.
 #[derive(Clone, Debug)]
 pub struct SimDisk {
     inner: Arc<Mutex<Inner>>,
 }
 
-/// An open file of a [`SimDisk`]. Void after the process or the machine went down.
+/// An open file of a [`SimDisk`]. It becomes invalid when the process or the machine goes down.
 #[derive(Clone, Copy, Debug)]
 pub struct SimFile {
     id: u64,
@@ -36,7 +37,7 @@ pub struct SimFile {
 pub enum Fault {
     /// There is no space left.
     NoSpace,
-    /// The user's quota is used up, which what the disk has left does not show.
+    /// The user's quota is exhausted, although the disk reports free space.
     NoQuota,
     /// The device failed.
     Device,
@@ -82,21 +83,21 @@ struct Inner {
     rng: SplitMix64,
     files: BTreeMap<u64, FileState>,
     next_file: u64,
-    /// What processes see.
+    /// The directory as processes see it.
     names: BTreeMap<String, u64>,
     durable_names: BTreeMap<String, u64>,
     pending_names: Vec<NameChange>,
     counts: Counts,
-    /// Counts the processes; handles of earlier ones are void.
+    /// Incremented at each restart, which invalidates older file handles.
     life: u64,
     down: bool,
     crash_at: Option<u64>,
     write_fault: Option<(u64, Fault)>,
     sync_fault: Option<(u64, Fault)>,
     create_fault: Option<Fault>,
-    /// The most bytes that all files together may have.
+    /// The limit on the total size of all files.
     capacity: u64,
-    /// The same, but `available` does not show it.
+    /// A second such limit, which `available` does not report.
     quota: u64,
 }
 
@@ -104,7 +105,7 @@ struct Inner {
 struct FileState {
     durable: Vec<u8>,
     cache: Vec<u8>,
-    /// In order, those in doubt included.
+    /// The unsynced writes in order, including those in doubt.
     writes: Vec<Write>,
     /// The length is not durable.
     grown: bool,
@@ -167,7 +168,7 @@ impl SimDisk {
         }
     }
 
-    /// Power loss and restart. Handles from before are void; injected faults are forgotten.
+    /// Simulates a power loss and restart. Invalidates open files and clears injected faults.
     pub fn crash(&self, seed: u64) {
         let mut inner = self.lock();
         let inner = &mut *inner;
@@ -190,14 +191,15 @@ impl SimDisk {
         inner.restart();
     }
 
-    /// `kill -9` and restart: what was written stays visible and is as little durable as before. Handles from
-    /// before are void; injected faults are forgotten.
+    /// Simulates `kill -9` and a restart: unsynced writes stay visible, and stay unsynced. Invalidates open files and
+    /// clears injected faults.
     pub fn process_kill(&self) {
         self.lock().restart();
     }
 
-    /// The process dies in the `n`-th changing operation from now (1 is the next): a write reaches the cache
-    /// in part, anything else happens or not. All calls fail with [`Down`] until `crash` or `process_kill`.
+    /// Kills the process during the `n`-th mutating operation from now (1 is the next). A write then reaches the cache
+    /// partially; any other operation may or may not happen. All calls fail with [`Down`] until `crash` or
+    /// `process_kill`.
     pub fn crash_at(&self, n: u64) {
         let mut inner = self.lock();
         inner.crash_at = Some(inner.counts.operations + n);
@@ -220,13 +222,13 @@ impl SimDisk {
         self.lock().create_fault = fault;
     }
 
-    /// From now on all files together have at most so many bytes (`u64::MAX`: no bound); what is there stays.
+    /// Limits the total size of all files (`u64::MAX`: no limit). Existing data stays.
     pub fn set_capacity(&self, bytes: u64) {
         self.lock().capacity = bytes;
     }
 
-    /// From now on all files together may have at most so many bytes (`u64::MAX`: no bound), and what the disk has left
-    /// does not show it, as with a user's quota.
+    /// Limits the total size of all files like a user's quota, which `available` does not report (`u64::MAX`: no
+    /// limit).
     pub fn set_quota(&self, bytes: u64) {
         self.lock().quota = bytes;
     }
@@ -253,7 +255,7 @@ impl SimDisk {
         self.lock().counts
     }
 
-    /// The names and the content that power loss can no longer take away.
+    /// The files and contents that would survive any power loss.
     pub fn durable(&self) -> BTreeMap<String, Vec<u8>> {
         let inner = self.lock();
         let content = |id: &u64| {
@@ -310,7 +312,7 @@ impl Inner {
         self.left_of(self.capacity)
     }
 
-    /// Bytes that files may grow by, and the error beyond that.
+    /// The bytes that files may still grow by, and the error for exceeding that.
     fn room(&self) -> (u64, Fault) {
         let (disk, quota) = (self.available(), self.left_of(self.quota));
         if quota < disk {
@@ -337,7 +339,7 @@ impl Inner {
         }
     }
 
-    /// Counts a changing operation. True: the process dies in it.
+    /// Counts a mutating operation. Returns true if the process is to die during it.
     fn begin_change(&mut self) -> io::Result<bool> {
         self.check_up()?;
         self.counts.operations += 1;
@@ -356,7 +358,7 @@ impl Inner {
             .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "no such file"))
     }
 
-    /// A change of the directory; one in which the process dies happens or not.
+    /// Applies a directory operation. If the process dies during it, it happens with probability one half.
     fn change_names(&mut self, change: NameChange, dies: bool) -> io::Result<()> {
         if !dies || self.rng.below(2) == 0 {
             change.apply(&mut self.names);
@@ -456,7 +458,7 @@ impl FileState {
     }
 }
 
-/// Puts a sector's content as far as the file reaches.
+/// Copies a sector into `content`, clipped to the file's length.
 fn put(content: &mut [u8], sector: usize, bytes: &[u8]) {
     let start = (sector * SECTOR).min(content.len());
     let end = (start + bytes.len()).min(content.len());

@@ -1,8 +1,8 @@
-//! Whether a disk has room, and whether an error says that it has none.
+//! Free disk space, and detection of "disk full" errors.
 
 use std::io;
 
-/// Whether an error says that the disk is full. A quota that is used up is no different for whoever has to go on with it.
+/// Whether an error means that the disk is full. An exhausted quota counts as full.
 #[must_use]
 pub fn is_full(error: &io::Error) -> bool {
     matches!(
@@ -11,11 +11,11 @@ pub fn is_full(error: &io::Error) -> bool {
     )
 }
 
-/// The bytes that are left, of what a file system says of itself.
+/// The free bytes according to `statvfs`.
 ///
 /// # Errors
 ///
-/// It does not say: some (in user space, mostly) give zeros for all sizes, which means unknown and not full.
+/// If the file system reports zero for all sizes, as some do (mostly FUSE). That means unknown, not full.
 pub(crate) fn available(stat: &rustix::fs::StatVfs) -> io::Result<u64> {
     if stat.f_blocks == 0 {
         let text = "the file system does not tell its size";

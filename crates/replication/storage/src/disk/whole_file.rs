@@ -1,4 +1,4 @@
-//! Small files that are replaced atomically: after a crash, either the old or the new one is there, whole.
+//! Atomic replacement of small files: after a crash, either the complete old file or the complete new one exists.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
@@ -14,16 +14,16 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     replace_with_mode(path, bytes, 0o666)
 }
 
-/// [`replace`], by a file that has at most these permissions from its first moment on.
+/// Like [`replace`], but the new file is created with the permissions `mode`, so it never has wider ones.
 ///
 /// # Errors
-/// As there.
+/// As for [`replace`].
 pub fn replace_with_mode(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let mut aside = path.file_name().ok_or(ErrorKind::InvalidInput)?.to_os_string();
     aside.push(".new");
     let aside = path.with_file_name(aside);
     let write = || {
-        // One that was left over would keep its permissions.
+        // A leftover temporary file would keep its old permissions.
         let _ = fs::remove_file(&aside);
         let mut file = File::options()
             .write(true)

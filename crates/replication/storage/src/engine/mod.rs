@@ -1,18 +1,19 @@
-//! The state engine holds applied data.
+//! The state engine: the ordered key-value store that holds the data applied from the Raft log.
 //!
-//! Batches are atomic and ordered. They are durable once [`Durability::make_durable`] has returned. After a crash the
-//! engine holds an exact prefix of its batches, with at least those that were made durable, and the Raft log replays
-//! the rest. So an engine needs no journal, and may keep batches in memory.
+//! Write batches are atomic and ordered, and are durable once [`Durability::make_durable`] has returned. After a crash
+//! the engine holds an exact prefix of its batches, including all that were made durable, and the Raft log replays the
+//! rest. So an engine needs no write-ahead log of its own, and may keep batches in memory.
 //!
 //! | engine | |
 //! | --- | --- |
-//! | [`LsmEngine`] | the one of a node: a memtable in front of an LSM tree |
-//! | [`ModelEngine`] | for the simulator: in memory, and loses as much after a crash as the contract allows |
+//! | [`LsmEngine`] | used in production: memtables in front of an LSM tree |
+//! | [`ModelEngine`] | used by the simulator: in memory, and loses as much in a crash as the contract allows |
 //!
-//! [`suite`] checks the contract and runs on both.
+//! [`suite`] is the conformance test for this contract, and runs on both.
 //!
-//! Keys have 1 to [`KEY_BYTES_MAX`] bytes; a key of a single zero byte, and those that begin with `00 FE`, are reserved.
-//! After an error the state of the engine is unknown, so every later write fails, and its owner stops and opens it again.
+//! Keys have 1 to [`KEY_BYTES_MAX`] bytes. The key that is a single zero byte, and keys that begin with `00 FE`, are
+//! reserved. After an error the engine's state is unknown, so every later write fails, and the owner must stop and
+//! reopen it.
 
 mod lsm;
 mod model;
@@ -29,9 +30,9 @@ pub use self::model::{FailedWrite, ModelDisk, ModelDurability, ModelEngine};
 /// The longest key.
 pub const KEY_BYTES_MAX: usize = u16::MAX as usize;
 
-/// Directories that were taken over from fjall have deletes of this key.
+/// A reserved key: directories that were upgraded from fjall contain tombstones for it.
 const MARK: &[u8] = &[0];
-/// Large values are kept under keys that begin with this.
+/// The prefix of the engine's internal keys, under which large values are stored.
 const OWN: &[u8] = &[0, 0xfe];
 
 /// The number of a batch, counted from 1 since the engine was opened.
@@ -52,7 +53,7 @@ impl WriteBatch {
             .map(|(key, value)| (&key[..], value.as_deref()))
     }
 
-    /// The bytes of its keys and values, if the keys are within the contract.
+    /// Validates the keys, and returns the total size of keys and values.
     fn checked_bytes(&self) -> Result<usize, EngineError> {
         self.rows().try_fold(0, |bytes, (key, value)| {
             check_key("write", key)?;
@@ -61,7 +62,8 @@ impl WriteBatch {
     }
 }
 
-/// Why the engine failed. The store stops, unless the read is only [postponed](Self::postponed).
+/// An engine failure. The store stops on any such error, unless it only says that a read was
+/// [postponed](Self::postponed).
 #[derive(Debug, thiserror::Error)]
 #[error("state engine: {action}: {reason}")]
 pub struct EngineError {
@@ -74,8 +76,9 @@ pub struct EngineError {
 impl EngineError {
     const POSTPONED: &str = "a read that would hold the reactor";
 
-    /// What a view returns instead of waiting for the disk or working long. Nothing has failed: whoever made that view
-    /// undoes the work, and repeats it on another thread.
+    /// The error that a non-blocking view returns instead of waiting for the disk or working for long, like
+    /// `EWOULDBLOCK`. Nothing has failed: the creator of the view rolls the work back and retries it on a background
+    /// thread.
     #[cold]
     #[must_use]
     pub fn postponed() -> Self {
@@ -105,28 +108,28 @@ pub type Pair = (Bytes, Bytes);
 /// Iteration over `[start, end)`; an empty `end` is the end of the key space.
 pub type Pairs<'a> = Box<dyn Iterator<Item = Result<Pair, EngineError>> + 'a>;
 
-/// A view, and changes that lie on top of it. A later change to a key wins.
+/// A base view, and uncommitted changes on top of it. A later change to a key wins.
 pub type Layer<'a> = (&'a dyn View, &'a [(Bytes, Option<Bytes>)]);
 
-/// Which rows [`View::surplus`] counts.
+/// Selects the rows that [`View::surplus`] counts.
 pub struct Counted<'a> {
-    /// The first of their range.
+    /// The start of the key range, inclusive.
     pub start: &'a [u8],
-    /// The first behind it.
+    /// The end of the key range, exclusive.
     pub end: &'a [u8],
     /// Whether a row with this value counts.
     pub counts: &'a dyn Fn(&Bytes) -> Result<bool, EngineError>,
-    /// All that `counts` depends on besides the value. While it stays the same, a view may reuse the verdicts.
+    /// Everything besides the value that `counts` depends on. A view may cache the results while this is unchanged.
     pub version: [u64; 2],
 }
 
-/// Reads at one moment.
+/// Read access to an engine, to a snapshot, or to uncommitted changes on top of either.
 pub trait View {
-    /// What it consists of, if it shows changes that are not written yet.
+    /// If this view overlays uncommitted changes on another view, returns both.
     fn layer(&self) -> Option<Layer<'_>> {
         None
     }
-    /// How many more such rows it has than the view beneath all its [layers](View::layer).
+    /// The net number of matching rows that the uncommitted changes of all [layers](View::layer) add to the base view.
     fn surplus(&self, _counted: &Counted<'_>) -> Result<i64, EngineError> {
         Ok(0)
     }
@@ -136,29 +139,29 @@ pub trait View {
     fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_>;
     /// Keys of `[start, end)` in descending order.
     fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_>;
-    /// As [`View::get`], but [postponed](EngineError::postponed) if it needs the disk.
+    /// Like [`View::get`], but returns [`EngineError::postponed`] instead of reading from disk.
     fn try_get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.get(key)
     }
-    /// As [`View::scan`], but [postponed](EngineError::postponed) where it needs the disk or meets many removed rows.
+    /// Like [`View::scan`], but yields [`EngineError::postponed`] when it needs the disk or meets many tombstones.
     fn try_scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
         self.scan(start, end)
     }
-    /// The same for [`View::scan_reverse`].
+    /// Like [`View::try_scan`], in descending order.
     fn try_scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
         self.scan_reverse(start, end)
     }
-    /// Shows `seen` the positions of changes, and the values that they would replace. It leaves out whatever is not at hand, and
-    /// is quicker than a [`View::get`] for each. `seen` must not use the view.
+    /// A best-effort multi-get: calls `seen` with the index of each change and the value that it would replace. Keys
+    /// that are not cheaply available are skipped. Faster than one [`View::get`] per key. `seen` must not use the view.
     fn peek(&self, _changes: &Changes, _seen: &mut dyn FnMut(usize, &[u8])) {}
-    /// Announces work that reads nothing, but takes as long as reading so many rows. A view with a budget may
-    /// [postpone](EngineError::postponed) it.
+    /// Charges CPU work that costs as much as reading `rows` rows. A view with a read budget returns
+    /// [`EngineError::postponed`] if that exceeds the budget.
     fn charge(&self, _rows: u64) -> Result<(), EngineError> {
         Ok(())
     }
 }
 
-/// Makes batches durable, on another thread than the one that writes them.
+/// A handle that makes batches durable, for use on a thread other than the writer's.
 pub trait Durability: Send {
     /// Blocks until everything written before the call is durable: batches, loads and removals.
     ///
@@ -176,56 +179,58 @@ pub type Snapshot = Arc<dyn View + Send + Sync>;
 pub trait Engine: View + Send {
     /// Applies a batch. Not durable on return. An empty batch takes a number too.
     fn write(&mut self, batch: WriteBatch) -> Result<BatchSeq, EngineError>;
-    /// Applies `prepared` and then `rest`, as one batch. On a node, the time does not depend on the size of `prepared`.
+    /// Applies `prepared` and then `rest` as one atomic batch. In [`LsmEngine`] this takes constant time in the size of
+    /// `prepared`.
     fn write_prepared(&mut self, prepared: PreparedBatch, rest: WriteBatch) -> Result<BatchSeq, EngineError> {
         self.write(prepared.followed_by(rest))
     }
     /// The last batch written.
     fn last_batch(&self) -> BatchSeq;
-    /// A batch up to which all are durable. It moves on by itself as more is written; an engine that does not tell says 0.
+    /// All batches up to this one are durable. It advances as memtables are flushed. An engine that does not track it
+    /// returns 0.
     fn durable_batch(&self) -> BatchSeq {
         BatchSeq(0)
     }
-    /// A consistent view of this moment.
+    /// Takes a consistent snapshot.
     fn snapshot(&self) -> Snapshot;
-    /// Removes at most `limit` keys of `[start, end)`, and returns whether any may be left. For ranges that nothing
-    /// refers to any more. The removal is neither atomic nor ordered with batches, and may go on on another thread. So
-    /// the caller repeats this until nothing is left, and writes nothing to the range before that. Several ranges may
-    /// be under way at once.
+    /// Deletes up to `limit` keys of `[start, end)`, and returns whether any may be left. Meant for ranges that nothing
+    /// refers to any more. The deletion is neither atomic nor ordered with batches, and may continue in the background.
+    /// So the caller repeats the call until it returns false, and writes nothing to the range until then. Several
+    /// ranges may be in progress at once.
     ///
-    /// Until a later [`Durability::make_durable`] completes, a crash may undo the removal of any of the keys,
-    /// or keep it although batches written before it are lost. So: make durable the batch that gives the range
-    /// up before dropping it, and make the removal durable before loading into the range again.
+    /// Until a later [`Durability::make_durable`] completes, a crash may undo the deletion of any key, or keep it
+    /// although earlier batches are lost. So the batch that abandons the range must be durable before the range is
+    /// dropped, and the drop must be durable before the range is loaded again.
     fn drop_range(&mut self, start: &[u8], end: &[u8], limit: usize) -> Result<bool, EngineError>;
-    /// Loads pairs in ascending key order into a range that nothing refers to yet (snapshot staging).
-    /// Ordered before every later batch: once such a batch is durable, so are the pairs. A crash before that
-    /// may leave any of them.
+    /// Loads pairs in ascending key order into a range that nothing refers to yet, to stage a Raft snapshot. Once any
+    /// later batch is durable, so are the pairs. An earlier crash may leave any subset of them.
     fn bulk_load(&mut self, pairs: Vec<Pair>) -> Result<(), EngineError>;
-    /// Whether much is waiting in memory because the disk does not keep up. The store pauses loads until that has
-    /// passed, but not batches.
+    /// Whether flushes lag, so that much unflushed data is in memory. The store then pauses bulk loads, but not
+    /// batches.
     fn is_behind(&self) -> bool {
         false
     }
-    /// Whether the disk is so far behind that batches should wait too, as far as they can. It passes by itself.
+    /// Whether the engine asks for a write stall: flushes or compactions lag so far that batches should wait too, where
+    /// possible. The condition clears by itself.
     fn is_congested(&self) -> bool {
         false
     }
-    /// A handle that makes durable what was written before its call, usable from another thread.
+    /// Returns a handle with which another thread can make writes durable.
     fn durability(&self) -> Box<dyn Durability>;
     /// Bytes on disk, or in memory for a model; an estimate.
     fn size_bytes(&self) -> u64;
-    /// Free bytes of the disk that the engine will need soon, even if nothing more is written: for data that is only in
-    /// memory, and for merges. An estimate.
+    /// An estimate of the disk space that the engine will soon need for flushes and compactions, even without further
+    /// writes.
     fn needed_bytes(&self) -> u64 {
         0
     }
-    /// Tells the engine whether writes are refused for lack of space. If so, it frees what it can, even where that
-    /// would not be worth its cost at other times.
+    /// Tells the engine whether the store is refusing writes for lack of space. If so, the engine reclaims space even
+    /// where the compaction would otherwise not be worth its cost.
     fn is_short_of_space(&self, _is_short: bool) {}
-    /// Lets merges compress the lower levels with LZ4, until the engine is closed. Releases from before cluster version 11
-    /// cannot open the directory afterwards.
+    /// Lets compactions compress the lower levels with LZ4, until the engine is closed. Releases from before cluster
+    /// version 11 cannot open the directory afterwards.
     fn allow_compression(&self) {}
-    /// Reserves free bytes of the disk for others, so that merges leave them.
+    /// Reserves free disk space for other users. Compactions do not use it.
     fn reserve(&self, _bytes: u64) {}
     /// Free bytes of the engine's disk, if they are known.
     fn available_bytes(&self) -> Option<u64> {
@@ -242,7 +247,7 @@ pub trait Engine: View + Send {
     }
 }
 
-/// Refuses keys outside of the contract, so that all engines fail alike.
+/// Rejects keys that the contract forbids, so that all engines fail alike.
 #[inline]
 fn check_key(action: &'static str, key: &[u8]) -> Result<(), EngineError> {
     match key {

@@ -1,15 +1,14 @@
-//! An engine in memory, for the simulator: obvious in what it stores, hostile in what it forgets.
+//! An in-memory engine for the simulator: a plain ordered map that loses as much in a crash as the contract allows.
 //!
-//! [`ModelDisk`] outlives the engines opened on it. It holds what is durable and, in order, everything written
-//! since. Dropping the engine is a killed process: nothing is lost. [`ModelDisk::crash`] is a power loss: of
-//! the writes since the last completed [`Durability::make_durable`] it keeps
+//! A [`ModelDisk`] outlives the engines opened on it. It holds the durable state and, in order, everything written
+//! since. Dropping the engine simulates a killed process: nothing is lost. [`ModelDisk::crash`] simulates a power loss.
+//! Of the writes since the last completed [`Durability::make_durable`] it keeps:
 //!
-//! - an exact prefix of the batches, how long the seed decides;
-//! - every bulk load that a kept batch follows, and of the others any subset of the pairs;
-//! - of the keys taken out by [`Engine::drop_range`] any subset, whether or not the batches around are kept.
+//! - a prefix of the batches, whose length the seed decides;
+//! - every bulk load that precedes a kept batch, and any subset of the pairs of other loads;
+//! - any subset of the deletions of [`Engine::drop_range`], whether or not the surrounding batches are kept.
 //!
-//! That is all that the contract allows, and no real engine is as bad. No clock, thread or global randomness
-//! takes part: same calls, same seeds, same bytes.
+//! No real engine behaves as badly. The model is deterministic: the same calls and seeds give the same bytes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,16 +23,16 @@ use super::{
 
 type Map = BTreeMap<Bytes, Bytes>;
 
-/// What becomes of the write that an injected fault fails.
+/// What happens to a write that fails by an injected fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FailedWrite {
     /// It left no trace.
     Lost,
-    /// It is there when the engine is reopened, as far as a write that was not made durable is.
+    /// The write took effect like any other unsynced write, and is visible when the engine is reopened.
     Kept,
 }
 
-/// What survives the engines opened on it. Clones share the same storage.
+/// The storage of a [`ModelEngine`], which outlives it. Clones share the same storage.
 #[derive(Clone, Debug, Default)]
 pub struct ModelDisk {
     state: Arc<Mutex<DiskState>>,
@@ -42,25 +41,25 @@ pub struct ModelDisk {
 #[derive(Debug, Default)]
 struct DiskState {
     durable: Map,
-    /// Written since `durable` was, oldest first.
+    /// The operations that are not durable yet, oldest first.
     pending: Vec<Op>,
-    /// Counts opens and crashes. A handle of an earlier one belongs to a dead process.
+    /// Incremented at each open and crash. A handle with an older number belongs to a dead process.
     incarnation: u64,
     is_open: bool,
     /// A write or a sync failed since the last open: nothing more is accepted.
     has_failed: bool,
     is_behind: bool,
     is_congested: bool,
-    /// One try in so many is postponed, and what decides which.
+    /// Simulates cache misses: one in this many non-blocking reads is postponed, chosen by this generator.
     cold: Option<(u64, SplitMix64)>,
     waiting_reads: u64,
-    /// Reads of the keys that end with this panic.
+    /// Reads of keys with this suffix panic.
     poison: Option<&'static [u8]>,
     /// Fails the write at which the countdown reaches zero.
     write_fault: Option<(u64, FailedWrite)>,
     /// Fails the "make durable" at which the countdown reaches zero.
     durable_fault: Option<u64>,
-    /// So many of `pending` were written when the "make durable" under way began.
+    /// The length of `pending` when the "make durable" in progress began.
     begun: Option<usize>,
 }
 
@@ -142,29 +141,30 @@ impl ModelDisk {
         state.begun = None;
     }
 
-    /// A "make durable" begins now; the next call of [`Durability::make_durable`] is its end. It covers what was
-    /// written by now and nothing that is written meanwhile, which is all that the contract promises.
+    /// Starts a "make durable", which the next call of [`Durability::make_durable`] completes. It covers the writes up
+    /// to now and none made in between, which is all that the contract promises.
     pub fn begin_make_durable(&self) {
         let mut state = self.lock();
         state.begun = Some(state.pending.len());
     }
 
-    /// Whether engines on it are behind, until the next call.
+    /// Sets what [`Engine::is_behind`] returns for engines on this disk.
     pub fn set_behind(&self, is_behind: bool) {
         self.lock().is_behind = is_behind;
     }
 
-    /// Whether engines on it are congested, until the next call.
+    /// Sets what [`Engine::is_congested`] returns for engines on this disk.
     pub fn set_congested(&self, is_congested: bool) {
         self.lock().is_congested = is_congested;
     }
 
-    /// Postpones about one in so many of the reads that must not wait; none for 0. A scan may be postponed halfway.
+    /// Simulates a cold cache: postpones about one in `one_in` non-blocking reads, or none for 0. A scan may be
+    /// postponed halfway.
     pub fn set_cold(&self, one_in: u64, seed: u64) {
         self.lock().cold = (one_in > 0).then(|| (one_in, SplitMix64::new(seed)));
     }
 
-    /// Lets each lookup of a key with this ending panic, as a bug in its reader would, until the next call.
+    /// Makes every lookup of a key with this suffix panic, to simulate a bug in the reader. `None` turns that off.
     pub fn panic_at_reads_of(&self, ending: Option<&'static [u8]>) {
         self.lock().poison = ending;
     }
@@ -175,7 +175,7 @@ impl ModelDisk {
         map.get(key).cloned()
     }
 
-    /// Whether the next try is postponed, and if it is a scan, after how many pairs at the latest.
+    /// Decides whether the next non-blocking read is postponed, and if so, how many pairs a scan yields first.
     fn next_cold(&self) -> Option<usize> {
         let mut state = self.lock();
         let (one_in, dice) = state.cold.as_mut()?;
@@ -255,7 +255,7 @@ impl DiskState {
     }
 }
 
-/// The whole stream is the seed's.
+/// The seeded random choices of a crash.
 struct Dice(SplitMix64);
 
 impl Dice {
@@ -327,7 +327,7 @@ impl ModelEngine {
         self.content.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The pairs of a range as they are now. Each step looks for the next one anew.
+    /// Iterates over a range as it is now. Each step seeks again, so that the iterator need not borrow the map.
     fn pairs(&self, start: &[u8], end: &[u8], is_reverse: bool) -> Pairs<'static> {
         let map = Arc::clone(&self.content().map);
         let (mut start, mut end) = (start.to_vec(), end.to_vec());
@@ -520,7 +520,7 @@ impl View for ModelSnapshot {
     }
 }
 
-/// Makes durable what a [`ModelEngine`] wrote. Dies with the engine.
+/// Makes the writes of a [`ModelEngine`] durable. It fails once the engine is dropped.
 #[derive(Debug)]
 pub struct ModelDurability {
     disk: ModelDisk,

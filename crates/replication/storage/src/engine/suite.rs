@@ -1,6 +1,6 @@
-//! What every engine must do, as checks that panic with the reason when it does not.
+//! The conformance suite for [`Engine`] implementations. A check that fails panics with the reason.
 //!
-//! A [`Factory`] says how to open an engine, kill its process and cut its power; [`run`] does the rest.
+//! A [`Factory`] says how to open an engine, kill its process and cut its power; [`run`] runs all checks.
 #![allow(clippy::unwrap_used, reason = "a check: an engine that fails has failed it")]
 
 use std::collections::BTreeMap;
@@ -80,11 +80,11 @@ pub fn run<F: Factory>(factory: &mut F) {
 /// What an engine should hold.
 pub type Contents = BTreeMap<Bytes, Bytes>;
 
-/// Writes of a test, reproducible from a seed and a batch's number, so that a process that did not make them can
-/// tell what they left.
+/// A deterministic sequence of write batches. Each follows from the seed and its number, so another process can compute
+/// the expected contents.
 #[derive(Clone, Copy, Debug)]
 pub struct Script {
-    /// Another seed is another script.
+    /// Selects the sequence.
     pub seed: u64,
     /// Batches change keys numbered below this; fewer keys, more overwrites.
     pub keys: u64,
@@ -498,7 +498,8 @@ fn killed_process_loses_no_durable_batch<F: Factory>(factory: &mut F) {
 fn crash_leaves_a_prefix<F: Factory>(factory: &mut F) {
     for seed in 0..12 {
         factory.reset();
-        // Some values longer than a page, so that a page lost lies within one, and some that lie apart from their keys.
+        // Includes values longer than a page, so that a lost page falls within a value, and values large enough for
+        // value separation.
         let value_bytes_max = [100, 20_000, 100, 100_000][seed as usize % 4];
         let script = Script {
             seed,
@@ -579,8 +580,8 @@ fn size_grows_with_the_data<F: Factory>(factory: &mut F) {
     factory.kill(engine);
 }
 
-/// Each round leaves the engine something to tidy up. Once, what had to be tidied up was seen only when enough was written, so
-/// that after some thirty rounds every write waited for ever.
+/// Every round leaves garbage behind. The engine must clean it up even if little is written, or writes stall for ever
+/// after some thirty rounds.
 fn goes_on_however_often_it_is_emptied<F: Factory>(factory: &mut F) {
     const ROUNDS: usize = 60;
     const KEYS: usize = 150;

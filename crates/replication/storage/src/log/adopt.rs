@@ -1,4 +1,4 @@
-//! Writes what other logs held to an empty one.
+//! Copies recovered shards into an empty log. Used when the number of workers changes.
 
 use quorate_raft::Entry;
 
@@ -6,14 +6,14 @@ use super::index::ShardState;
 use super::{LogBatch, LogError, LogOp, RaftLog, Recovered};
 use crate::disk::Disk;
 
-/// A frame takes entries up to this part of a segment, so that little of a segment stays unused.
+/// A frame is limited to this fraction (1/n) of a segment, so that little space is wasted at segment ends.
 const FRAME_PART: u64 = 8;
 
-/// What an entry takes beside its payload, at most.
+/// An upper bound on an entry's size without its payload.
 const ENTRY_BYTES: u64 = 32;
 
 impl<D: Disk> RaftLog<D> {
-    /// Durably writes all of `held`, so that opening this log finds the same, quarantine included.
+    /// Durably writes all of `held`, so that opening this log recovers the same state, including quarantine.
     pub(super) fn adopt(&mut self, held: &Recovered) -> Result<(), LogError> {
         let states = held.shards.iter().map(|(shard, records)| {
             let state = ShardState {
@@ -46,7 +46,7 @@ impl<D: Disk> RaftLog<D> {
     }
 }
 
-/// How many of the first entries fit into so many bytes; one at least.
+/// How many of the leading entries fit into `bytes_max`; at least one.
 fn fitting(entries: &[Entry], bytes_max: u64) -> usize {
     let mut bytes = 0;
     let fits = |entry: &&Entry| {

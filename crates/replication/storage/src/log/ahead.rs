@@ -1,15 +1,15 @@
-//! Writes a large batch in steps, so that small ones can be written in front of it meanwhile.
+//! Writes a large batch in steps, so that it does not block the small batches of other shards (head-of-line blocking).
 //!
 //! ```text
 //! small frames ->  | filler | head | the rest, piece by piece |
 //!                  ^ end             written and synced first
 //! ```
 //!
-//! The place of the large frame is reserved some way behind the end of the log. Its bytes go there in steps, each
-//! synced, all but its head, so nothing there counts yet. Small batches are written at the end as always. When the
-//! rest is durable, a frame without operations fills what is left of the gap, the head is written, and the next sync
-//! is a short one. The segment reads as if the batches had been written in this order, and after a crash before the
-//! end there is a torn tail.
+//! Space for the large frame is reserved some distance past the end of the log. Everything except its head (first
+//! bytes) is written there in steps, each synced; without the head the frame is not valid. Meanwhile small batches are
+//! appended at the end as usual. When the rest is durable, an empty filler frame closes the remaining gap and the head
+//! is written, so the next sync is short. The segment then reads as if the batches had been written in that order. A
+//! crash before that leaves an ordinary torn tail.
 
 use super::encoder::Encoder;
 use super::frame::{ALIGN, FIXED_LEN};
@@ -20,27 +20,27 @@ use super::{LogBatch, LogError, LogOp};
 use crate::ShardId;
 use crate::disk::Disk;
 
-/// One step writes and syncs at most about so much, or this part of a segment, so that a batch that arrives meanwhile
-/// does not wait long.
+/// One step writes and syncs at most this many bytes, or 1/`STEP_PART` of a segment, so that other batches do
+/// not wait long.
 const STEP_BYTES: u64 = 2 << 20;
 const STEP_PART: u64 = 8;
-/// Room for batches that come meanwhile. A filler frame takes what they leave.
+/// The gap left for batches that arrive meanwhile. A filler frame takes the unused part.
 const GAP_BYTES: u64 = 1 << 20;
 
 /// A batch that is being written in steps.
 pub(super) struct Ahead {
     encoder: Encoder,
     shards: Vec<ShardId>,
-    /// Where its frame will lie, once there is room.
+    /// The frame's position, once space is reserved.
     place: Option<Place>,
-    /// Bytes of the frame that are durable, its head not counted.
+    /// The offset in the frame up to which it is durable, apart from its head.
     written: usize,
 }
 
 impl<D: Disk> RaftLog<D> {
-    /// Writes a large batch in steps, to be called with the same batch until it returns true. Then it is written as
-    /// [`RaftLog::write`] would have, and not synced. Between two steps other batches go in front of it, with
-    /// [`RaftLog::write_before`].
+    /// Does one step of writing a large batch. Call it with the same batch until it returns true; the batch is then
+    /// written but not synced, as after [`RaftLog::write`]. Between two steps, [`RaftLog::write_before`] can write
+    /// other batches ahead of it.
     ///
     /// # Errors
     /// As [`RaftLog::write`].
@@ -53,8 +53,8 @@ impl<D: Disk> RaftLog<D> {
         self.poisoned_by(result)
     }
 
-    /// Writes a batch while another one is written in steps. Returns false, and does nothing, if it must wait for that
-    /// one, because both have operations on the same shard or there is no room.
+    /// Writes a batch ahead of the large one in progress. Returns false and does nothing if it has to wait for the
+    /// large one, because they share a shard or the gap is too small.
     ///
     /// # Errors
     /// As [`RaftLog::write`].
@@ -72,7 +72,7 @@ impl<D: Disk> RaftLog<D> {
                     .batch(batch)
                     .map_err(failing(sequence, "encoding a batch"));
                 self.poisoned_by(encoded)?;
-                // What is left must be nothing, or enough for a frame.
+                // The remaining gap must be empty, or large enough for a filler frame.
                 let end = self.current().end + self.encoder.len();
                 let fits = end == place.offset || end + FIXED_LEN as u64 <= place.offset;
                 if !fits {
@@ -129,7 +129,8 @@ impl<D: Disk> RaftLog<D> {
         Ok(false)
     }
 
-    /// One step towards a segment with room for a frame of `len` bytes; returns whether the current one has it.
+    /// Does one step towards a segment with space for a frame of `len` bytes. Returns whether the current segment has
+    /// it.
     fn make_room(&mut self, len: u64) -> Result<bool, LogError> {
         if self.current().end + len <= self.current().len {
             return Ok(true);
@@ -147,7 +148,7 @@ impl<D: Disk> RaftLog<D> {
         Ok(true)
     }
 
-    /// Where the frame goes, behind a gap for others.
+    /// Chooses the large frame's position, leaving a gap for other batches.
     fn place_ahead(&self, len: u64) -> Place {
         let current = self.current();
         let room = (current.len - current.end - len) / ALIGN * ALIGN;
@@ -169,7 +170,7 @@ impl<D: Disk> RaftLog<D> {
         written.map_err(failing(sequence, "writing"))?;
         let synced = self.pool.disk.sync(&current.file);
         synced.map_err(failing(sequence, "syncing"))?;
-        // With the first frame goes the begin record.
+        // A segment's begin record is written with its first frame, so until then nothing counts as synced.
         if end > FRAMES_AT {
             self.synced = end;
         }

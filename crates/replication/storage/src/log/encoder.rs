@@ -1,4 +1,4 @@
-//! Turns operations into one contiguous buffer, reused from batch to batch.
+//! Encodes log operations as a frame, in a buffer that is reused from batch to batch.
 
 use std::io;
 
@@ -11,10 +11,10 @@ use super::segment::BEGIN_LEN;
 use super::{LogBatch, LogOp};
 use crate::ShardId;
 
-/// A buffer that grew above this is given back after use.
+/// A buffer that grew beyond this is freed after use.
 const KEPT_BYTES: usize = 4 << 20;
 
-/// One frame in the making, behind space for a begin record, so that both go out in one write.
+/// Builds one frame. The buffer starts with space for a segment's begin record, so that both can go out in one write.
 #[derive(Debug, Default)]
 pub(super) struct Encoder {
     buf: Vec<u8>,
@@ -33,7 +33,7 @@ impl Encoder {
         frame::start(&mut self.buf, table);
     }
 
-    /// Encodes a batch. Neighbouring operations on one shard share its place in the table.
+    /// Encodes a batch. Consecutive operations on one shard share an entry of the frame's shard table.
     pub(super) fn batch(&mut self, batch: &LogBatch) -> io::Result<()> {
         let mut previous = None;
         self.reset(
@@ -55,7 +55,7 @@ impl Encoder {
         Ok(())
     }
 
-    /// Encodes whole states of shards, and the note about damage if given.
+    /// Encodes the full states of shards, and optionally a note about corruption.
     pub(super) fn states(
         &mut self,
         states: &[(ShardId, ShardState)],
@@ -71,13 +71,13 @@ impl Encoder {
         Ok(())
     }
 
-    /// A frame of `len` bytes without operations; its table names the shard as often as it takes.
+    /// Encodes a frame of `len` bytes without operations, padded by repeating the shard in its table.
     pub(super) fn filler(&mut self, shard: ShardId, len: u64) {
         let slots = (len as usize).saturating_sub(frame::FIXED_LEN) / 8;
         self.reset(std::iter::repeat_n(shard, slots));
     }
 
-    /// Encodes stored entries for their new place.
+    /// Encodes entries that garbage collection moves to the end of the log.
     pub(super) fn relocated(&mut self, runs: &[RelocatedRun], entries: &[u8]) -> io::Result<()> {
         self.reset(runs.iter().map(|run| run.shard));
         for (slot, run) in runs.iter().enumerate() {
@@ -104,13 +104,13 @@ impl Encoder {
         frame::padded(self.frame_len()) as u64
     }
 
-    /// Completes the frame for its place.
+    /// Completes the frame. Its checksums depend on the segment and offset at which it will be written.
     pub(super) fn finish(&mut self, sequence: u64, offset: u64, synced: u64) -> io::Result<&[u8]> {
         frame::finish(&mut self.buf, BEGIN_LEN, sequence, offset, synced).ok_or_else(too_long)?;
         Ok(&self.buf[BEGIN_LEN..])
     }
 
-    /// Puts zeros behind the completed frame, to be written with it.
+    /// Appends zeros to the completed frame, to be written with it.
     pub(super) fn add_zeros(&mut self, count: u64) {
         self.buf.resize(self.buf.len() + count as usize, 0);
     }
@@ -127,7 +127,7 @@ impl Encoder {
     }
 }
 
-/// Stored entries that move together.
+/// Consecutive entries of one shard that garbage collection moves together.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RelocatedRun {
     pub(super) shard: ShardId,

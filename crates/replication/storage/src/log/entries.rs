@@ -1,7 +1,7 @@
 //! The entries of one shard while the log is replayed.
 //!
-//! Nearly always one contiguous run that grows at its end; a gap is there only between the replay of a
-//! segment whose front was moved away and that of the records that moved.
+//! Nearly always they form one contiguous run that grows at its end. Gaps arise only temporarily, because garbage
+//! collection moves old entries to a newer segment, so they are replayed after their successors.
 
 use std::collections::VecDeque;
 
@@ -22,7 +22,7 @@ fn end(run: &VecDeque<Entry>) -> u64 {
 }
 
 impl Entries {
-    /// Appends contiguous entries; what was at their first index or behind it goes.
+    /// Appends contiguous entries, first truncating the log at their first index.
     pub(super) fn append(&mut self, entries: impl Iterator<Item = Entry>) {
         let mut entries = entries.peekable();
         let Some(at) = entries.peek().map(|entry| entry.index.0) else {
@@ -35,8 +35,8 @@ impl Entries {
         }
     }
 
-    /// Puts contiguous entries in their place; what is in front of them or behind stays. Thousands of insertions follow
-    /// each other in front of a long run, so only the first of them may copy it.
+    /// Inserts contiguous entries, and keeps those before and after them. Thousands of consecutive insertions may
+    /// precede one long run, so only the first of them may copy that run.
     pub(super) fn insert(&mut self, entries: impl Iterator<Item = Entry>) {
         let mut entries = entries.peekable();
         let Some(start) = entries.peek().map(|entry| entry.index.0) else {
@@ -48,7 +48,7 @@ impl Entries {
         self.runs.append(&mut behind.runs);
     }
 
-    /// Takes the entries at `index` and behind.
+    /// Removes and returns the entries from `index` on.
     fn split_off(&mut self, index: u64) -> Self {
         let mut runs = self
             .runs
@@ -59,7 +59,7 @@ impl Entries {
         Self { runs }
     }
 
-    /// Removes the entries at `index` and behind.
+    /// Removes the entries from `index` on.
     pub(super) fn cut_from(&mut self, index: u64) {
         while let Some(last) = self.runs.last_mut() {
             if end(last) <= index && !last.is_empty() {
@@ -82,7 +82,7 @@ impl Entries {
         self.runs.retain(|run| !run.is_empty());
     }
 
-    /// All of them, by index.
+    /// All entries, in index order.
     pub(super) fn into_vec(self) -> Vec<Entry> {
         let mut runs = self.runs.into_iter();
         let mut all = Vec::from(runs.next().unwrap_or_default());
@@ -146,7 +146,8 @@ mod tests {
         );
     }
 
-    /// Each insertion copied all entries behind it, and became a run of its own. A start took 9 s instead of 1 s.
+    /// An insertion must not copy all later entries, nor become a run of its own: a start would take 9 s instead of 1
+    /// s.
     #[test]
     fn insertions_in_a_row_make_one_run_and_leave_the_entries_behind_them_where_they_are() {
         // The originals of the entries that moved may be gone, or not.

@@ -1,7 +1,9 @@
-//! The frame: one batch as it lies in a segment, and how a valid one is told from everything else.
+//! The frame: the on-disk encoding of one batch. It has a header, a table of the shards in it, and a body of
+//! operations.
 //!
-//! Both checksums start from the segment's sequence number and the frame's offset (P3), so neither an old
-//! frame in a recycled segment nor a frame that a device put in the wrong place is ever valid.
+//! Header and body have separate checksums, so that a corrupt body can be attributed to its shards. Both are seeded
+//! with the segment's sequence number and the frame's offset (P3). So neither a stale frame in a recycled segment nor a
+//! misdirected write is ever valid.
 
 use crate::ShardId;
 
@@ -17,7 +19,7 @@ pub(super) fn seed(sequence: u64, offset: u64) -> u32 {
     crc32c::crc32c([sequence, offset].map(u64::to_le_bytes).as_flattened())
 }
 
-/// What a frame's fixed part says.
+/// The fixed part of a frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct FrameHeader {
     body_crc: u32,
@@ -39,7 +41,7 @@ impl FrameHeader {
     }
 }
 
-/// A frame whose checksums hold.
+/// A frame with valid checksums.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Frame<'a> {
     /// Where it begins in its segment.
@@ -51,12 +53,12 @@ pub(super) struct Frame<'a> {
     pub(super) body: &'a [u8],
 }
 
-/// What lies at an offset.
+/// The result of parsing at some offset.
 #[derive(Debug)]
 pub(super) enum Parsed<'a> {
     /// A valid frame.
     Whole(Frame<'a>),
-    /// The header and the shard table hold, the body does not.
+    /// The header and the shard table are valid, but the body is corrupt.
     BodyDamaged { len: u64, shards: Vec<ShardId> },
     /// No frame.
     Nothing,
@@ -77,13 +79,13 @@ pub(super) fn parse_header(bytes: &[u8], sequence: u64, offset: u64) -> Option<F
     (crc32c::crc32c_append(seed(sequence, offset), covered) == u32_at(bytes, 4)?).then_some(header)
 }
 
-/// Bytes of the header and shard table of what may be a frame, unchecked; `bytes` holds the fixed part.
+/// The length of header and shard table that a possible frame claims, unverified. `bytes` must hold the fixed part.
 pub(super) fn claimed_header_len(bytes: &[u8]) -> Option<u64> {
     let count = u32_at(bytes, 24)?;
     (u32_at(bytes, 0)? == MARK).then(|| FIXED_LEN as u64 + 8 * u64::from(count))
 }
 
-/// Looks for a frame at the start of `bytes`, which lies at `offset` of segment `sequence`.
+/// Parses a frame at the start of `bytes`, which was read from `offset` of segment `sequence`.
 pub(super) fn parse(bytes: &[u8], sequence: u64, offset: u64) -> Parsed<'_> {
     let Some(header) = parse_header(bytes, sequence, offset) else {
         return Parsed::Nothing;
@@ -145,7 +147,7 @@ pub(super) fn finish(buf: &mut Vec<u8>, at: usize, sequence: u64, offset: u64, s
     Some(())
 }
 
-/// Appends a copy of `frame` for another place.
+/// Appends a copy of `frame`, with checksums for its new position.
 pub(super) fn copy(buf: &mut Vec<u8>, frame: &Frame<'_>, sequence: u64, offset: u64) -> Option<()> {
     let at = buf.len();
     start(buf, shards(frame.table));

@@ -1,18 +1,17 @@
-//! Housekeeping: prepares the next segment, frees the oldest, moves what keeps it from being freed.
+//! Garbage collection of the Raft log: frees the oldest segment, rewrites the live records that pin it, and
+//! preallocates the next segment.
 //!
-//! Segments are freed from the front only. A record that makes others dead (an overwriting append, a compaction, a
-//! reset, a tombstone) lies behind them, so it is never freed before they are, and nothing dead comes back.
+//! Segments are freed oldest first. A record that makes others obsolete (an overwriting append, a compaction, a reset,
+//! a tombstone) comes after them, so it is never freed before they are, and obsolete records never reappear.
 //!
-//! A shard without writes would keep its old segment from being freed, and with it all later ones. So when less than
-//! half of the log is live, the live records of the oldest segment are moved to the newest.
+//! An idle shard would pin its old segment, and with it all later ones. So when less than half of the log is live, the
+//! live records of the oldest segment are moved to the newest. This happens in passes. A pass covers the segments older
+//! than the one that was current at its start, and moves each record once. The next pass starts only after callers have
+//! written as many bytes as are live, which bounds write amplification to two.
 //!
-//! Records are moved in passes. A pass covers the segments that are older than the current one when it begins, and
-//! moves each record once. The next pass begins only after the callers have written as many bytes as are live. So
-//! moving at most doubles what is written.
-//!
-//! Housekeeping always comes to an end: each step frees a segment, continues the pass, or prepares the one segment
-//! ahead. A pass never gains segments, and without new writes no other pass begins. That holds even if a pass frees
-//! little space, because frames, headers and unused ends can keep the live records below half of the log for ever.
+//! Garbage collection always terminates: each step frees a segment, continues the pass, or prepares the one next
+//! segment. A pass never grows, and without new writes no other pass starts. This matters because the overhead of
+//! frames, headers and unused segment ends can keep the live records below half of the log for ever.
 
 use std::io;
 
@@ -27,16 +26,16 @@ use super::segment::{FRAMES_AT, Segment};
 use crate::ShardId;
 use crate::disk::{self, Disk};
 
-/// The next segment is prepared when this part of the current one is used.
+/// The next segment is prepared when this fraction (1/n) of the current one is used.
 const PREPARE_PART: u64 = 4;
 /// With fewer segments than this nothing is moved.
 const MOVE_SEGMENTS_MIN: usize = 3;
-/// With so many files, a short log goes round without new ones: two segments and the next.
+/// With this many files, a short log can rotate without creating any: two segments and the next.
 const FILES_AT_REST: usize = MOVE_SEGMENTS_MIN;
-/// One step of moving reads at most about so much, or this part of the segment ...
+/// One step of moving reads about this many bytes at most, or 1/`STEP_READ_PART` of the segment.
 const STEP_READ_BYTES: u64 = 1 << 20;
 const STEP_READ_PART: u64 = 4;
-/// ... and writes at most about so much, so that a batch that arrives meanwhile does not wait long.
+/// One step of moving writes about this many bytes at most, so that a batch that arrives meanwhile does not wait long.
 const STEP_WRITE_BYTES: usize = 256 << 10;
 /// States moved in one step.
 const STEP_STATES: usize = 1024;
@@ -44,30 +43,30 @@ const STEP_STATES: usize = 1024;
 /// The progress of a pass.
 #[derive(Debug)]
 pub(super) struct Pass {
-    /// Only segments in front of this one are moved.
+    /// Only segments before this one are moved.
     end: u64,
     /// The segment that is being moved.
     sequence: u64,
-    /// Its entries in frames in front of this offset are moved.
+    /// The entries in frames before this offset have been moved.
     cursor: u64,
 }
 
 impl<D: Disk> RaftLog<D> {
-    /// Housekeeping outside the write path: frees or recycles segments without live records, prepares the
-    /// next segment, rewrites the records of long-lived stragglers. Does one bounded step and returns whether
-    /// there is more to do.
+    /// Does one bounded step of background maintenance, and returns whether there is more to do. A step frees or
+    /// recycles a segment without live records, prepares the next segment, or moves old live records to the end of the
+    /// log.
     ///
-    /// A disk without room for the next segment is not an error here (see [`RaftLog::is_disk_full`]); any
-    /// other failure is, and every further call fails (P2).
+    /// Lack of space for the next segment is not an error here (see [`RaftLog::is_disk_full`]). Any other failure is,
+    /// and makes every further call fail (P2).
     pub fn maintain(&mut self) -> Result<bool, LogError> {
         self.check_usable()?;
         let result = self.maintain_step();
         self.poisoned_by(result)
     }
 
-    /// For a log that is hardly written to: removes the spares and the buffer that only a busy one needs, and lets
-    /// [`RaftLog::maintain`] give up a segment that was made longer for a large batch. So it takes the same space after
-    /// every load.
+    /// Shrinks an idle log: removes the spare files and the buffer that only a busy log needs, and lets
+    /// [`RaftLog::maintain`] free an oversized segment that was created for a large batch. So an idle log takes the
+    /// same space whatever load came before.
     ///
     /// # Errors
     /// As [`RaftLog::maintain`].
@@ -95,7 +94,7 @@ impl<D: Disk> RaftLog<D> {
         {
             return Ok(true);
         }
-        // The end of the log is kept free for small batches while a large one is written behind it.
+        // While a large batch is written in steps, the gap before it is reserved for small batches.
         if self.ahead.is_some() {
             return Ok(false);
         }
@@ -124,7 +123,7 @@ impl<D: Disk> RaftLog<D> {
         if self.segments.len() < 2 || self.index.live(self.segments[0].sequence) > 0 {
             return Ok(false);
         }
-        // The records that made these dead, or their copies, must be durable before they go.
+        // The records that made this segment obsolete, and the moved copies, must be durable before it is freed.
         self.sync_current()?;
         if let Some(Segment {
             sequence, file, len, ..
@@ -184,7 +183,7 @@ impl<D: Disk> RaftLog<D> {
             .skip(1)
             .map(|segment| segment.len)
             .sum();
-        // A busy log soon frees a long segment by itself, without reading its large batch once more.
+        // A busy log soon frees an oversized segment anyway, without reading its large batch again.
         let is_long_at_rest = self.is_at_rest && closed > 0 && self.is_long(&self.segments[0]);
         (self.segments.len() >= MOVE_SEGMENTS_MIN || is_long_at_rest)
             && 2 * self.index.live_total() < closed + self.current().end
@@ -198,14 +197,15 @@ impl<D: Disk> RaftLog<D> {
         self.write_states(&states, unlisted)
     }
 
-    /// Writes the whole states of shards. `unlisted`: and the note that other shards may be damaged.
+    /// Writes the full states of shards. With `unlisted`, also writes the note that shards which the log does not list
+    /// may be corrupt.
     pub(super) fn write_states(
         &mut self,
         states: &[(ShardId, ShardState)],
         unlisted: bool,
     ) -> Result<(), LogError> {
         let name = self.current().name();
-        // The note moves, not the names of the holes: their segments go before the one that it leaves.
+        // The note moves without its list of holes: their segments are freed before the one that held it.
         let note = unlisted.then_some(DamageNote {
             holes: Vec::new(),
             unlisted,

@@ -1,8 +1,9 @@
-//! Knows which records are live, and in which segment they lie. It holds ranges, not payloads.
+//! The in-memory index of the log: which records are live, and in which segment. Garbage collection uses it. It holds
+//! index ranges, not payloads.
 //!
-//! An extent says that the entries `first..=last` of a shard lie in one segment, each exactly once at or behind the
-//! offset `from`. Older versions of them, in front of `from` or in other segments, are dead. That is enough to
-//! recognize the live entries when a segment is read again.
+//! An *extent* says that the entries `first..=last` of a shard are stored in one segment, each exactly once at or after
+//! the offset `from`. Older versions of them, before `from` or in other segments, are dead. That is enough to recognize
+//! the live entries when a segment is read again.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +11,10 @@ use quorate_raft::{HardState, Index, ReplicaId, Term};
 
 use crate::ShardId;
 
-/// Bytes that count for a shard's hard state, base, tombstone or suspicion.
+/// The live bytes counted for each part of a shard's state: hard state, base, tombstone or corruption flags.
 const STATE_LIVE_BYTES: u64 = 64;
 
-/// Where a record lies.
+/// The position of a record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Place {
     pub(super) segment: u64,
@@ -80,7 +81,7 @@ impl Live {
             self.0.remove(&segment);
         }
     }
-    /// Moves one part of a state; zero is nowhere.
+    /// Records that one part of a state is now in `segment`; zero means nowhere.
     fn set(&mut self, at: &mut u64, segment: u64) {
         if *at == segment {
             return;
@@ -183,7 +184,7 @@ impl LogIndex {
         });
     }
 
-    /// The entries were moved to `place`. Those behind them stay.
+    /// Records that these entries were moved to `place`. Unlike an append, this keeps later entries.
     pub(super) fn relocated(&mut self, shard: ShardId, first: Index, last: Index, bytes: u64, place: Place) {
         let entry = self.shards.entry(shard).or_default();
         let (first, last) = (first.0, last.0);
@@ -243,7 +244,7 @@ impl LogIndex {
         entry.settle_suspicion(&mut self.live);
     }
 
-    /// Voids the records of `replica`; those of a later replica of the shard stay (M3: ids are not reused).
+    /// Invalidates the records of `replica`. Those of a later replica of the shard stay (M3: ids are not reused).
     pub(super) fn tombstone(&mut self, shard: ShardId, replica: ReplicaId, segment: u64) {
         let entry = self.shards.entry(shard).or_default();
         if entry.state.replica.is_none_or(|current| current == replica) {
@@ -261,10 +262,10 @@ impl LogIndex {
         self.live.set(&mut entry.at.tombstone, segment);
     }
 
-    /// The shard's whole state now lies in `segment`.
+    /// Records that the shard's full state is now in `segment`.
     pub(super) fn set_state(&mut self, shard: ShardId, state: ShardState, segment: u64) {
         let entry = self.shards.entry(shard).or_default();
-        // A state says nothing about entries, so it does not clear them of a suspicion.
+        // A state record says nothing about entries, so it cannot clear their corruption flag.
         let suspect_entries = entry.state.suspect_entries || state.suspect_entries;
         entry.state = ShardState {
             suspect_entries,
@@ -295,12 +296,12 @@ impl LogIndex {
         self.unlisted_suspect_at != 0
     }
 
-    /// The note that unlisted shards may be damaged now lies in `segment`.
+    /// Records that `segment` holds the note that unlisted shards may be damaged.
     pub(super) fn set_unlisted_suspect(&mut self, segment: u64) {
         self.live.set(&mut self.unlisted_suspect_at, segment);
     }
 
-    /// Whether that note lies in `segment`.
+    /// Whether `segment` holds the note that unlisted shards may be damaged.
     pub(super) fn unlisted_suspect_in(&self, segment: u64) -> bool {
         self.unlisted_suspect_at == segment
     }
@@ -315,7 +316,7 @@ impl LogIndex {
             .collect()
     }
 
-    /// Whether any live entry lies in `segment`.
+    /// Whether `segment` holds any live entry.
     pub(super) fn has_entries_in(&self, segment: u64) -> bool {
         let mut extents = self.shards.values().flat_map(|shard| &shard.extents);
         extents.any(|extent| extent.segment == segment)
@@ -384,8 +385,8 @@ impl ShardIndex {
         self.extents.splice(start..end, kept.into_iter().flatten());
     }
 
-    /// Once nothing is suspect any more, no record has to say so: those that said otherwise lie in front of
-    /// those that cleared it, so they are freed first.
+    /// Once both corruption flags are cleared, no record needs to stay live for them: the records that set them precede
+    /// those that cleared them, and are freed first.
     fn settle_suspicion(&mut self, live: &mut Live) {
         if !self.state.suspect_entries && !self.state.suspect_hard_state {
             live.set(&mut self.at.suspect, 0);

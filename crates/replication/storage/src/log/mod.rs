@@ -1,17 +1,19 @@
-//! The Raft log: one append-only log, in segment files with checksums, for all the shards of a worker.
+//! The Raft log: one append-only, checksummed log in segment files, shared by all shards of a worker, like TiKV's Raft
+//! Engine.
 //!
-//! Each [`LogBatch`] becomes one frame, written by one call, and one sync makes all frames so far durable. After a
-//! crash the log holds a prefix of the batches, with at least those before the last successful sync. When it is opened,
-//! the frames are replayed, and the result is returned as [`Recovered`]. After that the log keeps no payloads in
-//! memory, only which ranges are live in which segment.
+//! Each [`LogBatch`] becomes one *frame*, written with one system call, and one sync makes all frames so far durable
+//! (group commit). After a crash the log holds a prefix of the batches, including all before the last successful sync.
+//! Opening the log replays the frames and returns the result as [`Recovered`]. After that the log is not read to serve
+//! entries, and keeps no payloads in memory: it only tracks which index ranges are live in which segment, for garbage
+//! collection.
 //!
 //! | modules | subject |
 //! | --- | --- |
-//! | `raft_log`, `encoder`, `ahead` | writing; large batches in steps |
-//! | `recover`, `scan`, `replay`, `entries` | opening |
-//! | `set`, `adopt` | the logs of several workers, and a change of their number |
-//! | `gc`, `pool`, `index` | freeing and preparing segments; which records are live |
-//! | `frame`, `op`, `segment` | the format, drawn in `docs/internals/formats-log.md` |
+//! | `raft_log`, `encoder`, `large_batch` | writing |
+//! | `recover`, `scan`, `replay`, `entries` | crash recovery |
+//! | `set`, `adopt` | the logs of several workers, and changing their number |
+//! | `gc`, `pool`, `index` | garbage collection; preallocating and recycling segments; which records are live |
+//! | `frame`, `op`, `segment` | the file format, drawn in `docs/internals/formats-log.md` |
 
 use std::collections::BTreeMap;
 
@@ -39,7 +41,8 @@ pub use raft_log::RaftLog;
 pub use scan::vouched;
 pub use set::{LogSet, OpenLog};
 
-/// One write: everything that the shards of a store have to log in one turn. They share its sync (group commit).
+/// One atomic write: everything that a worker's shards have to log in one iteration of its event loop. They share one
+/// sync (group commit).
 #[derive(Clone, Debug, Default)]
 pub struct LogBatch {
     /// In order; later operations on a shard see the earlier ones.
@@ -76,7 +79,8 @@ pub enum LogOp {
         /// Its term.
         term: Term,
     },
-    /// The log is empty and continues behind `(index, term)`; the hard state stays (P5).
+    /// Discards all entries after a snapshot was installed. The log continues after `(index, term)`, and the hard state
+    /// stays (P5).
     Reset {
         /// The shard.
         shard: ShardId,
@@ -85,7 +89,7 @@ pub enum LogOp {
         /// The term there.
         term: Term,
     },
-    /// The replica was removed (M4), and all its records are void.
+    /// Records that the replica was removed (M4), which invalidates all its records.
     Tombstone {
         /// The shard.
         shard: ShardId,
@@ -119,10 +123,10 @@ pub struct RecoveredShard {
     pub base: (Index, Term),
     /// Contiguous, from `base + 1`.
     pub entries: Vec<Entry>,
-    /// Damage below a synced offset may have hit this shard (P3): it must not vote or acknowledge until
-    /// rebuilt from its peers. It stays so over restarts until both a reset and a hard state are written, or a
-    /// tombstone. Votes may be among what was lost, so that hard state must be of a term above all that the
-    /// replica may have voted in (docs/adr/0004).
+    /// Corruption of synced data may have hit this shard (P3). The replica must not vote or acknowledge until it is
+    /// rebuilt from its peers. The flag persists across restarts until both a reset and a hard state, or a tombstone,
+    /// are written. Votes may have been lost, so that hard state must have a term above any in which the replica may
+    /// have voted (docs/adr/0004).
     pub quarantined: bool,
     /// The replica that was removed, if one was.
     pub tombstone: Option<ReplicaId>,
@@ -135,13 +139,13 @@ pub struct Recovered {
     pub shards: BTreeMap<ShardId, RecoveredShard>,
     /// A line for each problem that did not prevent opening (damage, a torn tail), with the file's name.
     pub notes: Vec<String>,
-    /// Damage below a synced offset may have hit shards that are not in `shards` as well (P3): one that the
-    /// engine knows and the log does not is to be treated as quarantined. Stays so over restarts.
+    /// Corruption of synced data may also have hit shards that are not in `shards` (P3). A shard that the engine knows
+    /// and the log does not must then be treated as quarantined. The flag persists across restarts.
     pub unlisted_quarantined: bool,
 }
 
 impl Recovered {
-    /// What several logs held, each of other shards.
+    /// Combines the contents of several logs, which must have disjoint shards.
     #[must_use]
     pub fn joined(parts: impl IntoIterator<Item = Self>) -> Self {
         let mut all = Self::default();
@@ -154,7 +158,7 @@ impl Recovered {
     }
 }
 
-/// Settings.
+/// Settings of the Raft log.
 #[derive(Clone, Debug)]
 pub struct LogOptions {
     /// Bytes of one segment.
@@ -205,7 +209,7 @@ pub enum OpenError {
         /// The newest version that this program reads.
         supported: u32,
     },
-    /// The file is not what its name says.
+    /// The file is corrupt or missing, or does not match its name.
     #[error("{file}: {reason}")]
     Damaged {
         /// The file.

@@ -1,4 +1,4 @@
-//! The operations inside a frame's body: how they are written and read back.
+//! The encoding of the operations in a frame's body.
 
 use bytes::Bytes;
 use quorate_raft::{
@@ -36,9 +36,9 @@ const RUN_FIXED_LEN: usize = 24;
 /// An operation as it is read.
 #[derive(Debug)]
 pub(super) enum Op<'a> {
-    /// Entries; one at an index that exists replaces it and cuts all behind it.
+    /// Appended entries. They replace any existing entries from their first index on.
     Append(Run<'a>),
-    /// Entries that were moved here from an older segment; nothing behind them is cut.
+    /// Entries that garbage collection moved here from an older segment. Later entries stay.
     Relocated(Run<'a>),
     /// As in [`LogOp`].
     HardState {
@@ -60,16 +60,16 @@ pub(super) enum Op<'a> {
     },
     /// As in [`LogOp`].
     Tombstone { shard: ShardId, replica: ReplicaId },
-    /// All that is known of a shard beside its entries, moved here from an older segment.
+    /// A shard's full state without its entries, moved here from an older segment.
     State { shard: ShardId, state: ShardState },
-    /// Damage was found, and the states of the shards that it may have hit say so.
+    /// Recovery found corruption, and has flagged the states of all shards that it may have hit.
     DamageKnown {
         /// It may also have hit shards that the log does not list.
         unlisted: bool,
-        /// Only the holes that are named in front of this are meant. Otherwise, in logs of older versions, all are.
+        /// The note covers only the holes listed before it. Older versions wrote false, which covers all holes.
         named: bool,
     },
-    /// A hole that the next note about damage means.
+    /// A hole (corrupt range) that the next `DamageKnown` covers.
     HoleKnown(HolePlace),
 }
 
@@ -81,7 +81,7 @@ pub(super) struct HolePlace {
     pub(super) end: u64,
 }
 
-/// What a log says about damage that was found in it.
+/// The record of corruption that recovery found in a log.
 #[derive(Debug)]
 pub(super) struct DamageNote {
     pub(super) holes: Vec<HolePlace>,
@@ -109,7 +109,7 @@ impl<'a> Run<'a> {
         self.bytes.len() as u64
     }
 
-    /// The entries as they are stored. Ends early at what cannot be read.
+    /// The entries in their stored encoding. Stops at the first malformed one.
     pub(super) fn raw(&self) -> impl Iterator<Item = (Index, &'a [u8])> + use<'a> {
         let (mut index, mut rest) = (self.first, self.bytes);
         std::iter::from_fn(move || {
@@ -135,7 +135,7 @@ pub(super) fn entry(index: Index, raw: &[u8]) -> Option<Entry> {
     Some(Entry { term, index, payload })
 }
 
-/// Appends one of the caller's operations; `slot` is its shard's place in the frame's table.
+/// Encodes one operation of a batch. `slot` is its shard's index in the frame's table.
 pub(super) fn put(buf: &mut Vec<u8>, slot: u32, op: &LogOp) -> Option<()> {
     match op {
         LogOp::Append { entries, .. } => put_append(buf, slot, entries)?,
@@ -189,7 +189,7 @@ fn put_append(buf: &mut Vec<u8>, slot: u32, entries: &[Entry]) -> Option<()> {
     finish_run(buf, at)
 }
 
-/// Appends entries in their stored form.
+/// Appends entries that are already encoded.
 pub(super) fn put_relocated(
     buf: &mut Vec<u8>,
     slot: u32,
@@ -321,8 +321,8 @@ fn conf_change(bytes: &[u8]) -> Option<ConfChange> {
     })
 }
 
-/// Reads the operations of a frame one after the other, each with its offset in the segment. `None` inside
-/// means that it cannot be read, although the checksum holds.
+/// Iterates over the operations of a frame, each with its offset in the segment. An item of `None` is an operation that
+/// is malformed although the checksum is valid.
 pub(super) fn ops<'a>(frame: &Frame<'a>) -> impl Iterator<Item = Option<(u64, Op<'a>)>> + use<'a> {
     let (table, body) = (frame.table, frame.body);
     let body_offset = frame.offset + frame.header.body_start();
@@ -416,7 +416,7 @@ impl<'a> Reader<'a> {
     fn u64(&mut self) -> Option<u64> {
         frame::u64_at(self.take(8)?, 0)
     }
-    /// Zero is never a member.
+    /// Reads an optional replica id; zero means none.
     fn replica(&mut self) -> Option<Option<ReplicaId>> {
         let id = self.u64()?;
         Some((id != 0).then_some(ReplicaId(id)))

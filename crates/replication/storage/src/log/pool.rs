@@ -1,7 +1,7 @@
-//! Files that wait to become segments, and how one becomes a segment.
+//! Preallocation and recycling of segment files. Writing into space that is already allocated keeps syncs short.
 //!
-//! A file gets a segment's name only when its header is durable, so a file with such a name always has a
-//! whole header unless it was damaged. Sequence numbers are never used twice (P3).
+//! A *spare* file gets a segment's name only once its header is durable, so a file with such a name has a complete
+//! header unless it is corrupt. Sequence numbers are never reused (P3).
 
 use std::io;
 
@@ -10,7 +10,7 @@ use super::{LogError, LogOptions};
 use crate::Identity;
 use crate::disk::Disk;
 
-/// A file with a durable header and a durable name, not begun.
+/// A segment file with a durable header and name, which is not part of the log yet.
 pub(super) struct Prepared<F> {
     pub(super) sequence: u64,
     pub(super) file: F,
@@ -29,7 +29,7 @@ pub(super) struct Pool<D: Disk> {
     pub(super) identity: Identity,
     pub(super) options: LogOptions,
     pub(super) spares: Vec<Spare<D::File>>,
-    /// A spare that is being filled, and its length so far.
+    /// A spare that is being zero-filled, and its length so far.
     pub(super) filling: Option<(Spare<D::File>, u64)>,
     /// Higher than the number of every file in the directory.
     pub(super) next_sequence: u64,
@@ -44,8 +44,8 @@ pub(super) fn at<'a>(file: &'a str, action: &'static str) -> impl FnOnce(io::Err
     }
 }
 
-/// A new file is filled and synced in steps of this size, so that a write that comes meanwhile waits for one of
-/// them only. Each step costs a sync, a few milliseconds at most on a disk that is worth it.
+/// A new file is zero-filled and synced in steps of this size, so that a write that arrives meanwhile waits for one
+/// step only. Each step costs a sync.
 const FILL_STEP_BYTES: u64 = 1 << 20;
 /// Even small segments, as in tests, are filled in this many steps.
 const FILL_STEPS_MIN: u64 = 3;
@@ -132,7 +132,8 @@ impl<D: Disk> Pool<D> {
         Ok(Prepared { sequence, file, len })
     }
 
-    /// Makes a segment that is as long as the large batch that it is for, whose bytes fill it. Durable when it returns.
+    /// Creates an oversized segment for one large batch. It is not zero-filled, because the batch fills it. Durable on
+    /// return.
     pub(super) fn prepare_bare(&mut self, len: u64) -> Result<Prepared<D::File>, LogError> {
         let sequence = self.next_sequence;
         self.next_sequence += 1;
@@ -148,8 +149,7 @@ impl<D: Disk> Pool<D> {
     }
 
     fn failed_to_allocate(&self, file: String, source: io::Error) -> LogError {
-        // A file that was made in part takes up the space that is missing. If it cannot be removed either, the
-        // next open does it.
+        // Remove the partial file, which wastes scarce space. If that fails too, the next open removes it.
         let _ = self.disk.remove(&file);
         LogError {
             file,
@@ -158,9 +158,9 @@ impl<D: Disk> Pool<D> {
         }
     }
 
-    /// Takes a segment's file out of use: it becomes a spare or is removed. Its records must not be needed,
-    /// and what made them dead must be durable. The change is durable when this returns, because a spare's
-    /// header is overwritten and must not be found under the segment's name again.
+    /// Recycles a segment's file as a spare, or removes it. Its records must be dead, and the records that made them so
+    /// must be durable. The change is durable on return, because a spare's header gets overwritten and must never
+    /// reappear under the old name.
     pub(super) fn retire(&mut self, sequence: u64, file: D::File, len: u64) -> Result<(), LogError> {
         let name = segment::name(sequence);
         let keep =
@@ -180,7 +180,8 @@ impl<D: Disk> Pool<D> {
         self.disk.sync_dir().map_err(at(&name, "syncing the directory"))
     }
 
-    /// Removes all spares but so many, and one that is half filled: it is left when a freed segment is used in its place.
+    /// Removes all spares except `kept`, and any half-filled one, which is left over when a recycled segment was used
+    /// instead.
     pub(super) fn trim(&mut self, kept: usize) -> Result<(), LogError> {
         let surplus = self.spares.drain(kept.min(self.spares.len())..).rev();
         for Spare { name, file } in surplus.chain(self.filling.take().map(|(spare, _)| spare)) {

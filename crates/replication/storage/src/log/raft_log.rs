@@ -1,4 +1,5 @@
-//! Writes to the log: a batch becomes one frame, written by one call, and a sync makes it durable.
+//! The write path of the Raft log: a batch becomes one frame, written with one system call, and a sync makes it
+//! durable.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,20 +17,19 @@ use crate::disk::Disk;
 /// The unit in which file systems write.
 const BLOCK_BYTES: u64 = 4096;
 
-/// The log.
+/// An open Raft log.
 ///
-/// Invariants that recovery relies on:
-/// - Frames lie in the segments in the order of the writes; a segment is begun only after everything in the
-///   one before was synced.
+/// Recovery relies on these invariants:
+/// - Frames are stored in the order of the writes. A segment is begun only after the previous one is fully synced.
 /// - After an error nothing more is written, synced or freed (P2).
-/// - Segments are freed from the front only, so a record never outlives the one that made it dead; and only
-///   when everything that was written is synced.
+/// - Segments are freed oldest first, so a record never outlives the one that made it obsolete, and only when all
+///   writes are synced.
 pub struct RaftLog<D: Disk> {
     pub(super) pool: Pool<D>,
     pub(super) index: LogIndex,
     /// In order; the last one is written to. Never empty.
     pub(super) segments: VecDeque<Segment<D::File>>,
-    /// The segment that will be begun next, prepared ahead.
+    /// The preallocated segment that will be begun next.
     pub(super) next: Option<Prepared<D::File>>,
     /// Everything below this offset of the last segment is durable, its begin record included; zero if
     /// nothing in it is known to be.
@@ -38,11 +38,11 @@ pub struct RaftLog<D: Disk> {
     /// A large batch that is written in steps.
     pub(super) ahead: Option<Ahead>,
     pub(super) pass: Option<Pass>,
-    /// Bytes that the callers wrote since the last pass of moving began.
+    /// Bytes that callers wrote since the last garbage collection pass began.
     pub(super) written_since_pass: u64,
     /// The callers have written nothing since [`RaftLog::rest`].
     pub(super) is_at_rest: bool,
-    /// What failed first (P2).
+    /// The file and action of the first failure, after which the log is unusable (P2).
     pub(super) failed: Option<(String, &'static str)>,
     pub(super) disk_full: bool,
 }
@@ -82,13 +82,13 @@ impl<D: Disk> RaftLog<D> {
         self.segments.iter().map(|segment| segment.len).sum()
     }
 
-    /// Bytes that the disk has left, if it says (H1).
+    /// The disk's free bytes, if known (H1).
     pub fn available_bytes(&self) -> Option<u64> {
         self.pool.disk.available().ok()
     }
 
-    /// The disk had no room for the next segment the last time that one was to be prepared ahead. The log
-    /// still works: there is room in the segments that exist (H1).
+    /// Whether the last attempt to preallocate the next segment failed for lack of space. The log still works while the
+    /// existing segments have space (H1).
     pub fn is_disk_full(&self) -> bool {
         self.disk_full
     }
@@ -106,7 +106,7 @@ impl<D: Disk> RaftLog<D> {
         self.write_frame(place)
     }
 
-    /// Counts a caller's batch, and enters its operations, which are encoded, at their place.
+    /// Adds the operations of an encoded batch to the index, given the position of its frame.
     pub(super) fn index_batch(
         &mut self,
         batch: &LogBatch,
@@ -168,11 +168,11 @@ impl<D: Disk> RaftLog<D> {
     }
 
     pub(super) fn current(&self) -> &Segment<D::File> {
-        // Not empty: recovery leaves one, and only those in front of it are freed.
+        // Never empty: recovery creates a segment, and the last one is never freed.
         &self.segments[self.segments.len() - 1]
     }
 
-    /// Finds room for a frame of `len` bytes, beginning another segment if need be.
+    /// Finds space for a frame of `len` bytes, rotating to a new segment if necessary.
     pub(super) fn reserve(&mut self, len: u64) -> Result<Place, LogError> {
         let current = self.current();
         if current.end + len > current.len {
@@ -185,16 +185,15 @@ impl<D: Disk> RaftLog<D> {
         })
     }
 
-    /// Begins a segment with room for a frame of `len` bytes. The begin record itself goes out with the first
-    /// frame; everything in front of it is durable from here on.
+    /// Syncs the current segment and rotates to a new one with space for a frame of `len` bytes. The new segment's
+    /// begin record is written with its first frame.
     pub(super) fn rotate(&mut self, len: u64) -> Result<(), LogError> {
         self.sync_current()?;
         let needed = FRAMES_AT + len;
         let prepared = match self.next.take() {
             Some(prepared) if prepared.len >= needed => prepared,
             too_small => {
-                // Segments are begun in the order of their numbers, so one that is passed over is not begun
-                // under its number any more.
+                // Segments must be begun in the order of their numbers, so a skipped one gives up its number.
                 if let Some(Prepared { sequence, file, len }) = too_small {
                     self.pool.retire(sequence, file, len)?;
                 }
@@ -226,7 +225,7 @@ impl<D: Disk> RaftLog<D> {
         let end = place.offset + self.encoder.len();
         let block_end = end.next_multiple_of(BLOCK_BYTES).min(self.current().len);
         let begins_block = place.offset.next_multiple_of(BLOCK_BYTES) < end;
-        // Behind the end of the log there may be a large batch.
+        // Zeros past the end of the log could overwrite a large batch in progress.
         let is_filled = begins_block && self.ahead.is_none();
         self.write_frame_and_zeros(place, if is_filled { block_end - end } else { 0 })
     }
@@ -234,7 +233,7 @@ impl<D: Disk> RaftLog<D> {
     pub(super) fn write_frame_and_zeros(&mut self, place: Place, zeros: u64) -> Result<(), LogError> {
         let len = self.encoder.len();
         let begin = self.begins_at(place).then(|| self.begin_record());
-        // Not empty, see `current`; spelled out because the encoder is borrowed beside it.
+        // Like `current`, but without borrowing all of `self`.
         let last = self.segments.len() - 1;
         let current = &mut self.segments[last];
         let encoded = self.encoder.finish(place.segment, place.offset, self.synced);
@@ -250,8 +249,8 @@ impl<D: Disk> RaftLog<D> {
         Ok(())
     }
 
-    /// Whether the segment's begin record goes out with a frame at this place. A segment that recovery filled has it
-    /// already, and says that it is synced.
+    /// Whether a frame at this position must be written with the segment's begin record. A segment created by recovery
+    /// already has one, and a non-zero `synced`.
     pub(super) fn begins_at(&self, place: Place) -> bool {
         place.offset == FRAMES_AT && self.synced == 0
     }
@@ -305,7 +304,7 @@ impl<D: Disk> RaftLog<D> {
     }
 }
 
-/// Attaches the segment and the action to a device's error; the name is made only then.
+/// Adds the segment and the action to an I/O error. The file name is formatted only on failure.
 pub(super) fn failing(sequence: u64, action: &'static str) -> impl FnOnce(io::Error) -> LogError {
     move |source| LogError {
         file: segment::name(sequence),

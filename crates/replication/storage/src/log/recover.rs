@@ -1,10 +1,14 @@
-//! Opening the log.
+//! Crash recovery: opens the log, replays its segments, and tells a torn tail from corruption.
 //!
-//! Every open begins a new segment. What the newest segment holds above the last offset known to be synced
-//! is copied there and synced before the new segment joins the chain (P1, P2): reading it back proves only
-//! that it is in the page cache, and after a failed sync another sync of the old file would prove nothing.
-//! A newest segment of which little is used, or nothing is known to be synced, is copied whole and drops out
-//! of the chain, so that a process that keeps crashing does not pile up segments.
+//! Each segment's begin record links it to the previous one, forming a chain. Each frame records how much of its
+//! segment was synced when it was written. Invalid bytes below such an offset are corruption, and quarantine the
+//! affected shards (P3). Above it they are a torn tail, which was never acknowledged.
+//!
+//! Every open begins a new segment. The newest segment's frames above the last offset known to be synced are copied
+//! there, and synced before the new segment joins the chain (P1, P2). Reading them back only proves that they are in
+//! the page cache, and after a failed sync, syncing the old file again would prove nothing. If the newest segment is
+//! mostly empty, or none of it is known to be synced, it is copied whole and leaves the chain, so that a crash loop
+//! does not pile up segments.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -21,7 +25,7 @@ use super::{LogError, LogOptions, OpenError, Recovered};
 use crate::disk::Disk;
 use crate::{Identity, ShardId};
 
-/// The newest segment is copied whole if at most this part of a segment is used.
+/// The newest segment is copied whole if at most this fraction (1/n) of it is used.
 const COPIED_WHOLE_PART: u64 = 4;
 
 /// A segment file as it was found.
@@ -97,7 +101,7 @@ pub(super) fn open<D: Disk>(
     let segment = begin_segment(&mut pool, &content, newest.link)?;
     let synced = segment.end;
 
-    // The new segment vouches for all that is needed of these, durably.
+    // The new segment is durable and has everything needed from the dropped segments, so they can be retired.
     segments.extend(newest.kept);
     let unused = unused
         .into_iter()
@@ -118,7 +122,7 @@ pub(super) fn open<D: Disk>(
         encoder: Encoder::default(),
         ahead: None,
         pass: None,
-        // Processes before this one have written what there is: one pass is paid for.
+        // Allows one garbage collection pass right away, for what earlier processes wrote.
         written_since_pass: u64::MAX,
         is_at_rest: false,
         failed: None,
@@ -173,8 +177,8 @@ fn survey<D: Disk>(pool: &mut Pool<D>) -> Result<BTreeMap<u64, Found<D::File>>, 
                 pool.next_sequence = pool.next_sequence.max(sequence.saturating_add(1));
                 pool.spares.push(Spare { name, file });
             }
-            // A spare without a whole header was not finished, or it lost the header that it had while
-            // getting a new one; what it holds is unknown, so it is not used again.
+            // A spare without a valid header was never finished, or was torn while it got a new header. Its contents
+            // are unknown, so it is not reused.
             (None, Ok(_) | Err(OpenError::Damaged { .. })) => {
                 drop(file);
                 pool.disk.remove(&name).map_err(io_at(&name))?;
@@ -185,7 +189,7 @@ fn survey<D: Disk>(pool: &mut Pool<D>) -> Result<BTreeMap<u64, Found<D::File>>, 
     Ok(found)
 }
 
-/// The segments in order, and what is in the directory besides.
+/// The log's segments in order, and the other segment files in the directory.
 struct Chain<F> {
     segments: VecDeque<(Found<F>, Begin)>,
     /// Never begun, or copied whole into another.
@@ -212,7 +216,7 @@ fn chain<D: Disk>(disk: &D, mut found: BTreeMap<u64, Found<D::File>>) -> Result<
     while let Some((front, begin)) = segments.front() {
         let before = begin.link.sequence;
         let Some(segment) = found.remove(&before) else {
-            // Segments are freed from the front, so one that still has others in front of it was not freed.
+            // Segments are freed oldest first, so if an older one exists, the missing one was lost rather than freed.
             if let Some(older) = found.range(..before).map(|(sequence, _)| sequence).next_back() {
                 let reason = format!("is missing, although {} is there", segment::name(*older));
                 return Err(damaged(&segment::name(before), &reason));
@@ -232,7 +236,7 @@ fn chain<D: Disk>(disk: &D, mut found: BTreeMap<u64, Found<D::File>>) -> Result<
     Ok(Chain { segments, unused })
 }
 
-/// Whether a segment without a begin record has frames that say that it had one.
+/// Whether a segment without a valid begin record has frames which prove that one was synced.
 fn frames_know_begin<D: Disk>(disk: &D, segment: &Found<D::File>) -> Result<bool, OpenError> {
     let name = segment::name(segment.sequence);
     let mut offset = FRAMES_AT;
@@ -277,11 +281,11 @@ fn replay_closed<F>(replay: &mut Replay, segment: &mut Segment<F>, bytes: &[u8])
 
 /// What becomes of the newest segment.
 struct Newest<F> {
-    /// It stays in the chain.
+    /// The segment, if it stays in the chain.
     kept: Option<Segment<F>>,
-    /// It leaves the chain, its frames copied.
+    /// Its number, file and length, if it was copied whole and leaves the chain.
     dropped: Option<(u64, F, u64)>,
-    /// What the new segment follows.
+    /// The new segment's link to its predecessor.
     link: Link,
     /// Frames for the new segment.
     content: Vec<u8>,
@@ -298,7 +302,7 @@ impl<F> Default for Newest<F> {
     }
 }
 
-/// Replays the newest segment: in place what is known to be synced, the rest at its place in the new one.
+/// Replays the newest segment. Frames known to be synced stay in place; the others are copied for the new segment.
 fn replay_newest<D: Disk>(
     replay: &mut Replay,
     mut segment: Segment<D::File>,
@@ -314,7 +318,7 @@ fn replay_newest<D: Disk>(
         Piece::Frame(frame) => Some(frame.offset + frame.header.len()),
         Piece::Hole(hole) => (hole.start < vouched).then_some(hole.end.min(segment.len)),
     };
-    // The tail is torn at the first hole that nothing vouches for.
+    // The torn tail begins at the first hole that is not known to have been synced.
     let end = pieces.iter().map_while(frames).last().unwrap_or(FRAMES_AT);
     let copy_whole = synced == 0 || end - FRAMES_AT <= pool.options.segment_bytes / COPIED_WHOLE_PART;
     let copied_from = if copy_whole { FRAMES_AT } else { synced };
@@ -329,13 +333,13 @@ fn replay_newest<D: Disk>(
             Piece::Frame(frame) => copy_frame(replay, &mut content, &frame, pool.next_sequence)?,
             Piece::Hole(mut hole) if hole.start < vouched => {
                 if hole.start < synced {
-                    // The next open sees no more of it, and has to know it again.
+                    // The next open sees the segment only up to `synced`, and must recognize the same hole.
                     hole.end = hole.end.min(synced);
                 }
                 replay.damage(&hole, segment.sequence);
                 segment.holes.push((hole.start, hole.end));
             }
-            // With a whole header it was a frame; without one it may as well be space never used.
+            // A hole with a valid header was a frame. Any other may just be unused space.
             Piece::Hole(hole) => void += u32::from(hole.shards.is_some()),
         }
     }
@@ -379,8 +383,8 @@ fn copy_frame(
         .ok_or_else(|| damaged(&segment::name(sequence), "a frame is too long to be copied"))
 }
 
-/// Adds a frame that says which shards are suspect, so that the segments with the damage may be freed, and
-/// that shards born later are not.
+/// Adds a frame that records which shards are suspect. The corrupt segments can then be freed, and shards created later
+/// are not suspected.
 fn account_for_damage(replay: &mut Replay, content: &mut Vec<u8>, sequence: u64) -> Result<(), OpenError> {
     let note = replay.damage_note();
     let states = |index: &LogIndex| -> Vec<(ShardId, ShardState)> {
@@ -404,8 +408,8 @@ fn account_for_damage(replay: &mut Replay, content: &mut Vec<u8>, sequence: u64)
     Ok(())
 }
 
-/// Makes the new segment: its frames are durable before the begin record is written, which is durable when
-/// this returns. Until then the old chain is what counts.
+/// Creates the new segment. Its frames are synced first, and then its begin record. Until that is durable, the old
+/// chain remains valid.
 fn begin_segment<D: Disk>(
     pool: &mut Pool<D>,
     content: &[u8],
@@ -459,7 +463,7 @@ pub(super) fn io_at(file: &str) -> impl FnOnce(io::Error) -> OpenError + '_ {
     }
 }
 
-/// Keeps the action in the text.
+/// Converts a write error, keeping its action in the message.
 pub(super) fn open_error(error: LogError) -> OpenError {
     let LogError { file, action, source } = error;
     OpenError::Io {

@@ -13,14 +13,14 @@ use super::segment;
 use super::{OpenError, Recovered, RecoveredShard};
 use crate::ShardId;
 
-/// The result of the frames so far.
+/// The state built from the frames replayed so far.
 #[derive(Debug, Default)]
 pub(super) struct Replay {
     pub(super) index: LogIndex,
     entries: BTreeMap<ShardId, Entries>,
-    /// The holes that no frame so far accounts for, and whether they may have held records of any shard.
+    /// The corrupt ranges that no note covers yet, each with whether its shards are unknown.
     holes: BTreeMap<HolePlace, bool>,
-    /// The newest segment with such a hole that may belong to any shard.
+    /// The newest segment that has such a hole with unknown shards.
     damage_open: Option<u64>,
     /// Records are missing, although no hole is there.
     has_gaps: bool,
@@ -28,7 +28,7 @@ pub(super) struct Replay {
 }
 
 impl Replay {
-    /// Applies a frame that lies, or is about to lie, at `offset` of `segment`.
+    /// Applies a frame that is stored at `offset` of `segment`, or is about to be copied there.
     pub(super) fn frame(&mut self, frame: &Frame<'_>, segment: u64, offset: u64) -> Result<(), OpenError> {
         if let Some(damaged) = self.damage_open {
             // A shard that was not seen before the damage may have been in it.
@@ -123,7 +123,7 @@ impl Replay {
         }
     }
 
-    /// Damage below a synced offset (P3): quarantines every shard whose records it may have held.
+    /// Handles corruption of synced data (P3): quarantines every shard whose records it may have hit.
     pub(super) fn damage(&mut self, hole: &Hole, segment: u64) {
         let (name, start, end) = (segment::name(segment), hole.start, hole.end);
         let place = HolePlace { segment, start, end };
@@ -154,7 +154,7 @@ impl Replay {
         self.has_gaps || !self.holes.is_empty()
     }
 
-    /// The note that accounts for it.
+    /// The note that records the newly found corruption.
     pub(super) fn damage_note(&self) -> DamageNote {
         DamageNote {
             holes: self.holes.keys().copied().collect(),
@@ -162,7 +162,7 @@ impl Replay {
         }
     }
 
-    /// Treats what lies behind a gap in a shard's log as damaged: a record in front of it is missing.
+    /// Quarantines every shard whose log has a gap, and discards its entries after the gap.
     pub(super) fn check_gaps(&mut self, newest_segment: u64) {
         for shard in self.index.shards().collect::<Vec<_>>() {
             if self.index.has_gap(shard) {
@@ -209,7 +209,7 @@ impl Replay {
     }
 }
 
-/// Hands the entries of a run over; `None` if one of them cannot be read or is missing.
+/// Passes the decoded entries of a run to `take`. Returns `None` if one is malformed or missing.
 fn read_entries(run: &Run<'_>, take: impl FnOnce(&mut dyn Iterator<Item = Entry>)) -> Option<()> {
     let mut count = 0;
     let entries = run.raw().map_while(|(index, raw)| op::entry(index, raw));

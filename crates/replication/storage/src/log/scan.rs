@@ -1,4 +1,4 @@
-//! Finds the frames of a segment and the holes between them.
+//! Splits a segment into valid frames and the holes between them, for recovery.
 
 use std::ops::Range;
 
@@ -6,14 +6,14 @@ use super::frame::{self, ALIGN, Frame, Parsed};
 use super::segment::{self, BEGIN_AT, FRAMES_AT};
 use crate::ShardId;
 
-/// What a segment is made of, in order and without space between.
+/// A part of a segment. The pieces are contiguous and in order.
 #[derive(Debug)]
 pub(super) enum Piece<'a> {
     Frame(Frame<'a>),
     Hole(Hole),
 }
 
-/// Bytes that are no frame: damage, a torn tail or space never used.
+/// Bytes that are not a valid frame: corruption, a torn tail or unused space.
 #[derive(Debug)]
 pub(super) struct Hole {
     pub(super) start: u64,
@@ -22,8 +22,8 @@ pub(super) struct Hole {
     pub(super) shards: Option<Vec<ShardId>>,
 }
 
-/// Takes the whole segment apart, as far as `end`. Looks behind holes as well: a frame there may prove that
-/// the hole was once synced (P3).
+/// Splits a segment into pieces, up to `end`. It continues past holes, because a later frame may prove that a hole had
+/// been synced (P3).
 pub(super) fn scan(segment: &[u8], sequence: u64, end: u64) -> Vec<Piece<'_>> {
     let bytes = usize::try_from(end)
         .ok()
@@ -73,8 +73,8 @@ pub(super) fn scan(segment: &[u8], sequence: u64, end: u64) -> Vec<Piece<'_>> {
     pieces
 }
 
-/// The bytes of a segment file that its own records know to be synced. Damage there is recognised as damage, and
-/// never taken for a torn tail (P3). Empty for anything but a segment that was begun.
+/// The byte range of a segment file that its own records prove to be synced. Corruption there is never mistaken for a
+/// torn tail (P3). Empty unless the file is a begun segment.
 #[must_use]
 pub fn vouched(file: &[u8]) -> Range<u64> {
     let begin = BEGIN_AT as usize..FRAMES_AT as usize;
@@ -87,7 +87,7 @@ pub fn vouched(file: &[u8]) -> Range<u64> {
     FRAMES_AT..synced(&pieces).max(begin.synced).max(FRAMES_AT)
 }
 
-/// The highest offset that a frame of `pieces` knows to be synced; zero if none does.
+/// The highest synced offset that any frame records; zero if none does.
 pub(super) fn synced(pieces: &[Piece<'_>]) -> u64 {
     let known = pieces.iter().map(|piece| match piece {
         Piece::Frame(frame) => frame.header.synced,

@@ -1,8 +1,8 @@
-//! A segment file: its name, its header (P8) and its begin record, which chains it to the one before.
+//! A segment file: its name, its header (P8), and its begin record, which links it to the previous segment.
 //!
-//! A segment is *prepared* when its header is durable and it has its name, and *begun* when its begin record
-//! is valid. What precedes the begin record in the chain is durable before the begin record is written, so a
-//! valid one vouches for everything up to `Link::end` of the segment before.
+//! A segment is *prepared* once its header is durable and it has its name, and *begun* once its begin record is valid.
+//! All earlier segments are synced before the begin record is written, so a valid one proves that everything up to
+//! `Link::end` of the previous segment was durable.
 
 use super::OpenError;
 use super::frame::{self, seed};
@@ -13,11 +13,11 @@ const MAGIC: &[u8; 8] = b"QUORLOG\n";
 pub(super) const VERSION: u32 = 1;
 /// Bytes of the header; one sector, so that it is written whole or not at all.
 pub(super) const HEADER_LEN: usize = 512;
-/// Where the begin record lies; a sector of its own.
+/// The offset of the begin record, which has a sector of its own.
 pub(super) const BEGIN_AT: u64 = HEADER_LEN as u64;
 /// Bytes of the begin record's sector.
 pub(super) const BEGIN_LEN: usize = 512;
-/// Where the first frame lies.
+/// The offset of the first frame.
 pub(super) const FRAMES_AT: u64 = BEGIN_AT + BEGIN_LEN as u64;
 
 /// Where the header keeps the sequence number.
@@ -46,7 +46,7 @@ impl<F> Segment<F> {
     }
 }
 
-/// Makes the whole name of a file of a text that begins with a log's own name for it. Other texts stay.
+/// Prepends `prefix` to a message if it begins with the name of a log file. Other messages are unchanged.
 pub(super) fn with_prefix(prefix: &str, text: &str) -> String {
     let is_file = text
         .split(':')
@@ -55,12 +55,12 @@ pub(super) fn with_prefix(prefix: &str, text: &str) -> String {
     format!("{}{text}", if is_file { prefix } else { "" })
 }
 
-/// Where the chain goes on, from a segment to the one before.
+/// A segment's link to the previous one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Link {
     /// The segment before; zero if this is the first.
     pub(super) sequence: u64,
-    /// Where the segment before ends. What lies behind is void.
+    /// The end of the previous segment. Anything after it is ignored.
     pub(super) end: u64,
 }
 
@@ -118,7 +118,7 @@ pub(super) fn encode_header(identity: &Identity, sequence: u64) -> [u8; HEADER_L
     header
 }
 
-/// Covers all but itself.
+/// The checksum of the header, excluding the checksum field.
 fn header_crc(header: &[u8; HEADER_LEN]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&header[..12]), &header[16..])
 }
@@ -140,7 +140,7 @@ pub(super) fn decode_header(
         return Err(damaged("the segment's header is damaged"));
     }
     let number = |at: usize| u128::from_le_bytes(header[at..at + 16].try_into().unwrap_or_default());
-    // Below zero is impossible: the array is long enough for both.
+    // Cannot fail: the header is long enough.
     let version = frame::u32_at(header, 8).unwrap_or_default();
     if version > VERSION {
         return Err(OpenError::NewerFormat {

@@ -1,8 +1,8 @@
-//! The logs of a store's workers, which lie in one directory (P9).
+//! The Raft logs of a store's workers, which share one directory (P9).
 //!
-//! They form a **set**, which has a number. If the store is to have another number of workers, all records are written to a
-//! set with the next number. That counts from the moment at which its mark `unfinished` is gone, and the highest number
-//! that counts owns all shards. Lower ones are removed only after it was opened.
+//! The logs form a numbered **set**. To change the number of workers, all records are rewritten into a set with the
+//! next number. Removing that set's marker file `unfinished` commits the change, and the committed set with the highest
+//! number owns all shards. Older sets are removed only after it has been opened.
 //!
 //! ```text
 //! raft-….log               set 0: one log
@@ -60,7 +60,7 @@ fn parse(name: &str) -> Option<Name> {
 }
 
 impl<D: Disk> LogSet<D> {
-    /// Finds the set that owns the shards. Its logs share the size of a segment in `options`.
+    /// Finds the current set. The segment size in `options` is divided among its logs.
     ///
     /// # Errors
     /// The directory cannot be read.
@@ -123,10 +123,10 @@ impl<D: Disk> LogSet<D> {
         (0..self.count).map(|worker| self.open(worker)).collect()
     }
 
-    /// Returns the logs of `count` workers, each with the shards that `worker_of` gives it. `open_each` does what
-    /// [`LogSet::open_each`] does, perhaps on several threads.
+    /// Opens the logs for `count` workers, first redistributing the shards by `worker_of` if the number has changed.
+    /// `open_each` must behave like [`LogSet::open_each`], but may use several threads.
     ///
-    /// If the disk has no room for another set, the logs stay as many as they are, and a note says so.
+    /// If the disk has no space for a new set, the number of logs stays the same, and a note says so.
     ///
     /// # Errors
     /// As [`RaftLog::open`].
@@ -170,7 +170,7 @@ impl<D: Disk> LogSet<D> {
         Ok(logs)
     }
 
-    /// Writes this set durably, behind its mark.
+    /// Creates the marker file, and then durably writes this set.
     fn write(
         &self,
         mark: &str,
@@ -195,8 +195,8 @@ impl<D: Disk> LogSet<D> {
         self.sync_dir()
     }
 
-    /// Removes earlier sets, and later ones that were not finished. Each step is durable before the next: that this set
-    /// counts, that the logs of the others are gone, that their marks are.
+    /// Removes older sets, and newer unfinished ones. Each step is durable before the next: this set's commit, the
+    /// removal of the other logs, the removal of their markers.
     fn remove_others(&self) -> Result<(), OpenError> {
         let names = self.disk.list().map_err(io_at(DIRECTORY))?;
         let (mut logs, mut marks) = (Vec::new(), Vec::new());

@@ -1,4 +1,4 @@
-//! The engine on `lsm-tree` does what the trait promises, also when the power fails at any sync, or a sync fails.
+//! The LSM engine keeps the `Engine` contract, even when the power fails at any sync, or a sync fails.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -60,7 +60,7 @@ fn what_was_deleted_or_overwritten_gives_its_space_back_while_the_engine_rests()
     crate::space::deleted_keys(&mut Lsm::new("single-keys", LsmOptions::default()));
 }
 
-/// What a view shows of a range, forwards and backwards, against what it should.
+/// Compares a range of a view, scanned in both directions, with the expected contents.
 fn check_range(view: &dyn View, expected: &Contents, start: &[u8], end: &[u8], what: &str) {
     let upper = if end.is_empty() {
         Bound::Unbounded
@@ -81,7 +81,7 @@ fn check_range(view: &dyn View, expected: &Contents, start: &[u8], end: &[u8], w
     assert!(found == expected, "{what}: {start:?}..{end:?} backwards");
 }
 
-/// Random calls beside the threads that flush and merge, against an ordered map.
+/// Makes random calls concurrently with flushes and compactions, and compares with an ordered map.
 fn random_calls(seed: u64, calls: u64) {
     let mut factory = Lsm::new(&format!("random-{seed}"), small());
     let mut dice = SplitMix64::new(seed);
@@ -181,7 +181,7 @@ fn script(seed: u64) -> Script {
     }
 }
 
-/// Batches of a script, and a range beside them that is filled and dropped, until a batch or an error.
+/// Writes the batches of a script up to `last` or an error, while filling and dropping another range.
 fn write(engine: &mut LsmEngine, device: &Device, script: Script, last: u64) -> Result<(), EngineError> {
     let first = Script::position(engine) + 1;
     for number in first..=last {
@@ -207,7 +207,7 @@ fn write(engine: &mut LsmEngine, device: &Device, script: Script, last: u64) -> 
     Ok(())
 }
 
-/// Whether a directory has an exact prefix of the batches, and all that was promised.
+/// Checks that a directory has an exact prefix of the batches, including all that were reported durable.
 fn check_prefix(path: &Path, script: Script, promised: u64, what: &str) -> u64 {
     let engine = LsmEngine::open_with(path, small()).unwrap_or_else(|error| panic!("{what}: {error}"));
     let found = Script::position(&engine);
@@ -221,7 +221,7 @@ fn check_prefix(path: &Path, script: Script, promised: u64, what: &str) -> u64 {
     found
 }
 
-/// The power fails before each sync of a run: those of tables, lists, folders, merges, dropped ranges, and of the start.
+/// The power fails before each sync of a run: of tables, manifests, folders, compactions, range drops, and the start.
 fn power_loss_at_every_sync(seed: u64, batches: u64) {
     let mut factory = Lsm::new(&format!("syncs-{seed}"), small());
     factory.reset();
@@ -303,7 +303,7 @@ fn failed_sync(seed: u64, nth: u64) -> bool {
         let durable = written.and_then(|()| engine.durability().make_durable());
         has_failed = device.has_failed();
         assert!(has_failed || durable.is_ok(), "{what}: {durable:?}");
-        // It may have been a merge that nobody waited for.
+        // The failed sync may belong to a compaction that nobody waited for.
         let deadline = Instant::now() + PATIENCE;
         while has_failed && engine.durability().make_durable().is_ok() {
             assert!(Instant::now() < deadline, "{what}, and the engine goes on");

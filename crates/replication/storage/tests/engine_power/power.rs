@@ -1,11 +1,11 @@
-//! Power loss below code that does its own file operations.
+//! Simulates power loss for code that does its own file operations, by interposing `fsync`.
 //!
-//! This test's `fsync` takes the place of the system's. It notes what each sync has covered, so that the directory can be
-//! written out at any moment as a device would have it after a power loss: names as of the last sync of their folder, bytes
-//! as of the last sync of their file, and of everything newer a part that the seed chooses.
+//! The replacement records what each sync has covered. At any moment, the directory can then be written out as the
+//! device would hold it after a power loss: names as of their folder's last sync, contents as of their file's last
+//! sync, and a seeded random part of everything newer.
 //!
-//! A sync can be told to fail. Then Linux takes the pages for written, and a later sync that succeeds does not write them:
-//! so it is here. (Folders are different: a file system that cannot write its journal accepts no more changes.)
+//! A sync can be made to fail. As on Linux, its pages then count as clean, and a later successful sync does not write
+//! them. (Folders differ: a file system that cannot write its journal accepts no more changes.)
 #![allow(
     unsafe_code,
     reason = "the tree's crate calls the system itself, and there is no other way below it"
@@ -69,7 +69,7 @@ struct State {
     /// By inode.
     files: HashMap<u64, Synced>,
     folders: HashMap<u64, BTreeMap<OsString, u64>>,
-    /// One for each sync, of before it.
+    /// An image from before each sync.
     images: Option<Vec<Image>>,
     /// Where the directory is copied to before each sync, as processes see it: what is left if this one is killed.
     copies: Option<PathBuf>,
@@ -98,9 +98,9 @@ impl State {
 
 #[derive(Clone)]
 struct Synced {
-    /// What the device has.
+    /// The contents on the device.
     bytes: Arc<Vec<u8>>,
-    /// What the system takes for written.
+    /// The contents that the system considers written.
     clean: Arc<Vec<u8>>,
     /// Keeps the inode from being used again.
     _file: Arc<File>,
@@ -137,7 +137,7 @@ impl Device {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps an image of before each sync from now on.
+    /// From now on, keeps an image from before each sync.
     pub fn keep_images(&self) {
         self.state().images = Some(Vec::new());
     }

@@ -1,4 +1,4 @@
-//! Dropped ranges and deleted keys give their space back, on the disk: checks for any engine that has files.
+//! Checks that dropped ranges and deleted keys free their disk space, for any engine that has files.
 #![allow(unreachable_pub, reason = "part of a test program")]
 
 use std::path::{Path, PathBuf};
@@ -74,8 +74,8 @@ fn wait_below(path: &Path, bytes: u64) {
     }
 }
 
-/// A range that fills tables gives its space back as soon as it is dropped. A view of before still has all of it, and its
-/// neighbours stay as they are; so it is after a power loss.
+/// A range that fills whole tables frees its space as soon as it is dropped. An earlier snapshot still sees all of it,
+/// and neighbouring ranges are unchanged, also after a power loss.
 pub fn dropped_range(factory: &mut impl OnDisk) {
     const SPACES: [char; 3] = ['a', 'b', 'c'];
     const COUNTS: [usize; 3] = [2_000, 20_000, 2_000];
@@ -187,7 +187,7 @@ pub fn dropped_ranges_at_rest(factory: &mut impl OnDisk) {
     }
 }
 
-/// Single keys are deleted or written again, which no range tells of, and then nobody writes any more.
+/// Single keys are deleted or overwritten, without any range drop, and then writes stop.
 pub fn deleted_keys(factory: &mut impl OnDisk) {
     const COUNT: usize = 10_000;
     const VALUE_BYTES: u64 = 4 << 10;

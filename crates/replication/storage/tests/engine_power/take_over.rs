@@ -1,4 +1,4 @@
-//! The engine on `lsm-tree` takes over a directory of fjall, whole, whatever goes wrong meanwhile.
+//! The LSM engine upgrades a directory of fjall without losing data, whatever fails meanwhile.
 
 use std::fs;
 use std::path::{Path, PathBuf};

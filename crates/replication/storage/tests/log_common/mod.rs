@@ -33,7 +33,7 @@ impl ModelShard {
         self.base.0.0 + self.entries.len() as u64
     }
 
-    /// What the documentation of the operations says, in the simplest way.
+    /// Applies an operation as its documentation describes, in the simplest way.
     pub fn apply(&mut self, op: &LogOp) {
         match op {
             LogOp::Append { entries, .. } => {
@@ -136,7 +136,7 @@ pub fn open(disk: &SimDisk, segment_bytes: u64) -> (RaftLog<SimDisk>, Recovered)
     RaftLog::open(disk.clone(), identity(), options(segment_bytes)).unwrap()
 }
 
-/// A payload of every kind, by chance.
+/// A payload of a random kind.
 pub fn payload(index: u64, salt: u64, len: usize) -> Payload {
     if salt.is_multiple_of(7) {
         let change = ConfChangeSingle {
@@ -218,7 +218,7 @@ pub fn commit<D: Disk>(log: &mut RaftLog<D>, ops: impl Into<Vec<LogOp>>) {
     log.sync().unwrap();
 }
 
-/// Runs the housekeeping to its end.
+/// Runs garbage collection to completion.
 pub fn maintain_all<D: Disk>(log: &mut RaftLog<D>) {
     for _ in 0..100_000 {
         if !log.maintain().unwrap() {

@@ -1,4 +1,4 @@
-//! What tests of the engine's directory share.
+//! Helpers for tests that use a real directory.
 #![allow(
     clippy::unwrap_used,
     dead_code,

@@ -1,8 +1,8 @@
 //! Opens connections: dials peers and accepts them.
 //!
-//! The store with the higher id dials. If the other store has moved to a new address, it would never be dialed there.
-//! So a store that misses one with a higher id **calls** it: it connects, says its address in the hello, and is
-//! refused. Then the called side dials that address, unless the one that it knows leads there as well.
+//! The store with the higher id dials. It would never find a peer that has moved to a new address, so a store that is
+//! not being dialed **announces** itself: it connects, states its address in the hello, and is refused. The other side
+//! then dials that address too, alternating with the configured one.
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
@@ -19,32 +19,33 @@ use crate::connection::{Connection, Phase};
 use crate::greeting::TLS_REQUIRED;
 use crate::{Channel, PeerCodec};
 
-/// The most accepted connections without a finished handshake. A further one takes the place of the oldest: a port scanner must
-/// neither use up the file descriptors that clients and the log need, nor keep peers out. If the limit of open files is low, it is an eighth of that.
+/// The limit on accepted connections that have not finished their handshake. A further one evicts the oldest, so that a
+/// port scanner can neither use up the file descriptors nor keep peers out. It is lowered to an eighth of the open file
+/// limit if that is less.
 const STRANGERS_MAX: usize = 256;
-/// A store with a higher id that has not connected for this long is called, again and again. Mostly it connects
-/// earlier, since it dials every second or so.
+/// This store announces itself, at this interval, to every store with a higher id that is not connected. Usually that
+/// store connects first, since it dials about once a second.
 const CALL_US: u64 = 1_500_000;
 
-/// [`STRANGERS_MAX`], or what the limit of open files leaves for them.
+/// [`HANDSHAKES_MAX`], lowered to fit the open file limit.
 pub(super) fn strangers_max() -> usize {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     let eighth = limit.and_then(|limit| usize::try_from(limit / 8).ok());
     eighth.map_or(STRANGERS_MAX, |eighth| eighth.clamp(1, STRANGERS_MAX))
 }
 
-/// How one channel to one store is dialed.
+/// The dialing state of one channel to one store.
 pub(super) struct Dial {
-    /// Where the store listens, by the configuration. `None` if only the store itself has said it, in a call.
+    /// The store's configured address. `None` if the store is known only from its announcement.
     address: Option<String>,
-    /// Where the store says that it listens, if that differs. It is tried second, since the network may need the
-    /// configured address.
+    /// The address that the store announced, if it differs. It is tried second, since the network may require the
+    /// configured one.
     said: Option<String>,
     /// Whether a connection is being opened or is up.
     busy: bool,
     /// When to try next.
     due_us: u64,
-    /// Counts attempts, which go through the addresses of a name.
+    /// The number of attempts, which rotate through the addresses that a name resolves to.
     attempts: usize,
     backoff: Backoff,
 }
@@ -71,7 +72,7 @@ impl Dial {
         self.said.take_if(|said| said == address);
     }
 
-    /// The store has called from this address, so it is dialed there at once.
+    /// Notes an address that the store has announced, and dials at once.
     fn hear(&mut self, address: &str) {
         if self.address.as_deref() != Some(address) && self.said.as_deref() != Some(address) {
             self.said = Some(address.to_owned());
@@ -83,7 +84,7 @@ impl Dial {
         }
     }
 
-    /// The store was reached. If its address was known only from a call, it counts as configured now.
+    /// Notes a successful connection. An address known only from an announcement now counts as configured.
     pub(super) fn arrived(&mut self) {
         if self.address.is_none() {
             self.address = self.said.take();
@@ -101,12 +102,12 @@ impl Dial {
 }
 
 impl<M: PeerCodec> Peers<M> {
-    /// Whether a store is only called, because it is the one that dials.
+    /// Whether this store only announces itself to `store`, which is the one that dials.
     pub(super) fn is_called(&self, store: StoreId) -> bool {
         store > self.config.identity.store
     }
 
-    /// Calls no store that is connected, or had no time to dial yet.
+    /// Delays the announcements to stores that are connected, or have not had time to dial yet.
     fn put_off_calls(&mut self) {
         let due_us = self.now_us.saturating_add(CALL_US);
         for (_, links) in self.links.range_mut(self.config.identity.store..) {
@@ -118,7 +119,7 @@ impl<M: PeerCodec> Peers<M> {
         }
     }
 
-    /// A store that this side dials has called.
+    /// Handles the announcement of a store that this side dials.
     pub(super) fn hear_call(&mut self, store: StoreId, address: &str) {
         for link in self.links.entry(store).or_default() {
             match &mut link.dial {
@@ -211,7 +212,7 @@ impl<M: PeerCodec> Peers<M> {
             .get_mut(&store)
             .map(|links| &mut links[channel.position()]);
         let Some(link) = link else { return };
-        // A store that is known only from its call may have been removed. If not, it calls again.
+        // A store known only from its announcement may have been removed. If not, it announces itself again.
         link.dial.take_if(|dial| dial.address.is_none());
         let Some(dial) = &mut link.dial else { return };
         if store > self.config.identity.store {
@@ -251,14 +252,15 @@ impl<M: PeerCodec> Peers<M> {
                     }
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
-                // This connection was given up; others may be waiting.
+                // Only this connection failed; others may be waiting.
                 Err(error)
                     if matches!(
                         error.kind(),
                         ErrorKind::ConnectionAborted | ErrorKind::Interrupted
                     ) => {}
                 Err(error) => {
-                    // The listener does not report again those that are waiting already.
+                    // The listener is edge-triggered and will not report the waiting connections again, so the timer
+                    // retries.
                     let what = "cannot accept peer connections";
                     if self.repeats.is_news(self.now_us, what, None, None, &error) {
                         tracing::warn!(%error, "cannot accept peer connections");
@@ -270,7 +272,7 @@ impl<M: PeerCodec> Peers<M> {
         }
     }
 
-    /// Their tokens, the oldest first.
+    /// The tokens of the accepted connections that have not finished their handshake, oldest first.
     fn strangers(&self) -> impl DoubleEndedIterator<Item = usize> {
         let stranger = |c: &Connection| c.dialed.is_none() && !matches!(c.phase, Phase::Up { .. });
         self.connections

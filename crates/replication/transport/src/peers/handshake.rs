@@ -1,4 +1,4 @@
-//! Handshakes: hello, hello, accept (or refuse at any point).
+//! The handshake's state machine: hello, hello, accept. Either side may refuse at any point.
 //!
 //! ```text
 //! dialing side            accepting side
@@ -9,8 +9,8 @@
 //!     | -- accept -----------> |  up
 //! ```
 //!
-//! A hello without an incarnation is an inquiry (`inquiry`), and the connection ends with the answer. So it does when a
-//! store with a lower id calls to say where it is (`dialing`).
+//! A hello without an incarnation is an inquiry (see `inquiry`), and the connection ends with the answer. It also ends
+//! after a store with a lower id has announced its address (see `dialing`).
 
 use quorate_storage::StoreId;
 
@@ -68,7 +68,7 @@ impl<M: PeerCodec> Peers<M> {
                 } else {
                     let answer = self.hello(hello.identity.store, hello.channel);
                     connection.greet(&self.greeting(GreetingBody::Hello(answer)));
-                    // That answers an inquiry; the asking side closes.
+                    // If this answers an inquiry, the other side closes next.
                     connection.phase = if hello.identity.incarnation == UNBORN {
                         Phase::Ended
                     } else {
@@ -88,7 +88,7 @@ impl<M: PeerCodec> Peers<M> {
                 Ok(())
             }
             (_, GreetingBody::Refuse(refusal)) if refusal.code == RefusalCode::Direction => {
-                // This side called the other one, which has understood it.
+                // This side announced its address, and the other side has noted it.
                 connection.phase = Phase::Ended;
                 Err(Close::Refused)
             }
@@ -174,7 +174,7 @@ impl<M: PeerCodec> Peers<M> {
         if self.bindings.insert(store, incarnation).is_none() {
             out.push(PeerEvent::Bind { store, incarnation });
         }
-        // The other side dials again only after it lost its connection, so the one that is still here is dead.
+        // The other side redials only after losing its connection, so any old connection here is dead.
         let link = &mut self.links.entry(store).or_default()[channel.position()];
         let old = link.up.take();
         if let Some(old) = old.and_then(|token| self.connections.remove(&token)) {

@@ -1,4 +1,5 @@
-//! All connections of a node.
+//! [`Peers`]: all connections of a node to other nodes. The submodules add dialing, the handshake, reading, timers,
+//! relaying and the opening of worker links.
 
 mod dialing;
 mod handshake;
@@ -44,13 +45,13 @@ pub struct Peers<M = PeerMessage> {
     tls: Option<PeerTls>,
     /// `None` if the caller takes no worker links.
     workers: Option<u8>,
-    /// For each [`PeerEvent::Up`], until they are taken.
+    /// The worker links of each [`PeerEvent::Up`], until the caller takes them.
     worker_links: VecDeque<Vec<WorkerLink>>,
     registry: Registry,
     listener: TcpListener,
     /// Accepting failed because file descriptors or memory were short. The timer tries again.
     accept_again: bool,
-    /// The most accepted connections without a finished handshake.
+    /// The limit on accepted connections that have not finished their handshake.
     strangers_max: usize,
     resolver: Box<dyn Resolve>,
     random: SplitMix64,
@@ -77,11 +78,11 @@ pub struct Peers<M = PeerMessage> {
 struct Link {
     /// The token of the connection that is up.
     up: Option<usize>,
-    /// It was up before.
+    /// The channel has been up before.
     known: bool,
-    /// How the store is dialed or called.
+    /// The state for dialing the store, or for announcing this one to it.
     dial: Option<Dial>,
-    /// Where the other side said that it listens for peers, when it was last up.
+    /// The peer address that the store advertised in its last handshake.
     said: String,
     /// The last handshake failed with TLS, so the next is tried without, if that is allowed.
     refused_tls: bool,
@@ -138,7 +139,8 @@ impl<M: PeerCodec> Peers<M> {
         listener.set_nonblocking(true)?;
         let mut listener = TcpListener::from_std(listener);
         registry.register(&mut listener, Token(config.first_token), Interest::READABLE)?;
-        // Connections come in bursts, above all after a restart. One that does not fit comes again a second later.
+        // Connections come in bursts, above all after a restart. One that overflows the backlog is retried only a
+        // second later.
         rustix::net::listen(&listener, LISTEN_QUEUE)?;
         let mut links = BTreeMap::<StoreId, [Link; 2]>::new();
         for (&store, address) in config.addresses.range(..own) {
@@ -150,7 +152,7 @@ impl<M: PeerCodec> Peers<M> {
                 }),
             );
         }
-        // Without an own address there is nothing to say in a call.
+        // Without an address of its own, this store has nothing to announce.
         if !own_address.is_empty() {
             for (&store, address) in config.addresses.range(StoreId(own.0 + 1)..) {
                 links.entry(store).or_default()[Channel::Raft.position()].dial = Some(Dial::to(address));
@@ -191,8 +193,8 @@ impl<M: PeerCodec> Peers<M> {
         self.listener.local_addr()
     }
 
-    /// Changes the address at which a store is dialed or called; with `None` it is left alone
-    /// ([`PeerConfig::addresses`]). A connection that is up stays.
+    /// Changes a store's entry in [`PeerConfig::addresses`]. With `None`, this node stops connecting to it. An open
+    /// connection stays.
     pub fn set_address(&mut self, store: StoreId, address: Option<&str>) {
         let channels = match store.cmp(&self.config.identity.store) {
             Ordering::Less => &Channel::ALL[..],
@@ -210,14 +212,14 @@ impl<M: PeerCodec> Peers<M> {
         }
     }
 
-    /// Where a store listens for peers, as it said when it last connected. Stores of the first versions do not say it.
+    /// The peer address that a store advertised when it last connected. The first versions advertise none.
     #[must_use]
     pub fn said_address(&self, store: StoreId) -> Option<&str> {
         let said = &self.links.get(&store)?[Channel::Raft.position()].said;
         (!said.is_empty()).then_some(said)
     }
 
-    /// The address that the others are told. Empty if there is none.
+    /// The peer address that this node advertises. Empty if there is none.
     fn own_address(&self) -> &str {
         let own = self.config.addresses.get(&self.config.identity.store);
         own.map_or("", String::as_str)
@@ -228,7 +230,7 @@ impl<M: PeerCodec> Peers<M> {
         self.versions.0 = version.clamp(PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX);
     }
 
-    /// Sets a text that peers get in the handshake from now on, and so before any message. Connections that are up stay.
+    /// Sets a text that peers get in later handshakes, and so before any message. Open connections stay.
     ///
     /// # Panics
     /// If it is longer than 1024 bytes.
@@ -250,7 +252,7 @@ impl<M: PeerCodec> Peers<M> {
         self.close_all(all, out);
     }
 
-    /// Encrypts connections from now on, and takes only peers that show a certificate. Connections that are up stay.
+    /// Uses mutual TLS for new connections. Open connections stay.
     pub fn set_tls(&mut self, tls: Option<PeerTls>) {
         self.tls = tls;
     }
@@ -302,8 +304,8 @@ impl<M: PeerCodec> Peers<M> {
         matches!(pushed, Some(Ok(())))
     }
 
-    /// Sends the queued messages with one write for each socket. Long messages take several; after some bytes of them a
-    /// socket stops and reports a readiness event, so that other work can go on.
+    /// Sends the queued messages, with one write per socket. Long messages take several writes; after about a MiB the
+    /// socket yields to other work, and raises a new readiness event.
     pub fn flush(&mut self, out: &mut Vec<PeerEvent<M>>) {
         let mut broken = vec![];
         for connection in self.connections.values_mut() {
@@ -339,7 +341,7 @@ impl<M: PeerCodec> Peers<M> {
         self.connections.get(&token).map(Box::as_ref)
     }
 
-    /// The connection, if it takes messages, with its limits.
+    /// The connection, if it accepts messages, with its limits on frame length and pending bytes.
     fn up_mut(&mut self, store: StoreId, channel: Channel) -> Option<(&mut Connection, usize, usize)> {
         let token = self.links.get(&store)?[channel.position()].up?;
         let connection = self.connections.get_mut(&token).filter(|c| !c.overflowed)?;

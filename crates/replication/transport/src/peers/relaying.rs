@@ -11,8 +11,9 @@ use crate::inquiry::UNBORN;
 use crate::{Channel, Circuits, DirectLinks, PeerEvent, admission};
 
 impl Peers {
-    /// Moves the events of the direct connections to `out`. Messages of circuits are replaced by the events of those
-    /// circuits, or passed on if this store is their relay. Connections that break meanwhile are reported in `direct`.
+    /// Moves the events of the direct connections from `direct` to `out`. A circuit message is replaced by the events
+    /// of its circuit, or is forwarded if this store is the relay. Connections that break meanwhile are reported in
+    /// `direct`.
     #[inline]
     pub fn run_circuits(
         &mut self,
@@ -24,7 +25,7 @@ impl Peers {
             PeerEvent::Message { message, .. } => !matches!(message, PeerMessage::Circuit(_)),
             _ => false,
         };
-        // Mostly no event concerns a circuit, and none has to be moved.
+        // Fast path: usually no event concerns a circuit, so the vectors can be swapped.
         if out.is_empty() && direct.iter().all(is_plain) {
             std::mem::swap(direct, out);
         }
@@ -45,7 +46,7 @@ impl Peers {
         }
         let sends = circuits.take_sends();
         for (to, channel, message) in &sends {
-            // If the Raft channel takes nothing, it is about to be reported as down, which ends its circuits.
+            // If the Raft channel rejects the message too, it is about to be reported as down, which ends its circuits.
             if !self.send(*to, *channel, message) && *channel == Channel::Bulk {
                 self.send(*to, Channel::Raft, message);
             }
@@ -122,7 +123,8 @@ impl DirectLinks for Peers {
     }
 
     fn may_relay(&self, from: StoreId, to: StoreId) -> bool {
-        // Otherwise a store without a certificate could reach one that demands it, or secrets could leave TLS.
+        // Both hops must be encrypted, or neither. Otherwise a store without a certificate could reach one that
+        // requires it, or secrets could leave TLS.
         let is_encrypted = |store| self.up(store, Channel::Raft).map(Connection::is_encrypted);
         // A circuit ends well before it would overflow the relay's own connection, which would then be closed.
         let has_room = |channel| self.pending_bytes(to, channel) <= self.pending_bytes_max / 2;

@@ -1,13 +1,14 @@
-//! Opens the [worker links](crate::WorkerLink) of a Raft channel, within its handshake.
+//! Opens the [worker links](crate::WorkerLink) (per-worker connections) of a Raft channel, as part of its handshake.
 //!
 //! ```text
 //! dialing side                 accepting side
 //!     | <------- hellos -------> |   on the channel: each says how many workers it has
-//!     | <======= hellos =======> |   on each worker link, which then rests
+//!     | <======= hellos =======> |   on each worker link, which is then ready
 //!     | -- accept -------------> |   on the channel
 //! ```
 //!
-//! So a side that is up has all worker links, and no message ever changes from one way to another, on which it could overtake.
+//! So a channel is up only when all its worker links are. A worker's messages never switch from one connection to
+//! another, where they could overtake earlier ones.
 
 use mio::Token;
 use mio::net::TcpStream;
@@ -22,7 +23,8 @@ use crate::greeting::{GreetingBody, GreetingError, Hello};
 use crate::{Channel, PeerCodec, PeerEvent, WorkerLink};
 
 impl<M: PeerCodec> Peers<M> {
-    /// Says how many threads want connections of their own. The caller must then [take the worker links](Self::take_worker_links).
+    /// Sets the number of workers that want their own connections. The caller must then [take the worker
+    /// links](Self::take_worker_links).
     pub fn set_workers(&mut self, count: u8) {
         self.workers = Some(count);
     }
@@ -39,7 +41,7 @@ impl<M: PeerCodec> Peers<M> {
         }
     }
 
-    /// How many the connection has on which the other side has said this.
+    /// The number of worker links for a channel on which the peer sent this hello.
     pub(super) fn worker_link_count(&self, hello: &Hello, versions: (u16, u16)) -> usize {
         if hello.channel != Channel::Raft || versions.1.min(self.versions.1) < Feature::WorkerLinks.since() {
             return 0;
@@ -47,7 +49,7 @@ impl<M: PeerCodec> Peers<M> {
         usize::from(self.workers.unwrap_or(1).max(hello.workers).saturating_sub(1))
     }
 
-    /// Dials them where the channel leads, and encrypts them if that is encrypted.
+    /// Dials a channel's worker links, at the same address and with TLS if the channel uses it.
     pub(super) fn dial_worker_links(&mut self, channel: &mut Connection, count: usize) -> Result<(), Close> {
         let address = channel.peer_address()?;
         channel.opened_us = self.now_us;
@@ -64,7 +66,7 @@ impl<M: PeerCodec> Peers<M> {
         Ok(())
     }
 
-    /// Takes the other side's hello on a worker link. It has passed the checks of any hello.
+    /// Handles the other side's hello on a worker link, after it has passed the admission checks.
     pub(super) fn greet_worker_link(
         &mut self,
         worker_link: &mut Connection,
@@ -76,7 +78,7 @@ impl<M: PeerCodec> Peers<M> {
                 if (first.identity, first.process) == (hello.identity, hello.process)
                     && usize::from(hello.worker_link) <= self.worker_link_count(first, versions))
         };
-        // An older channel of the same process is one that the dialing side has given up.
+        // Choose the newest matching channel: the dialer has abandoned any older one.
         let channel = self.connections.values().map(Box::as_ref).rfind(awaits_it);
         let place = channel.map(|channel| (channel.token.0, hello.worker_link));
         if place.is_none() || worker_link.dialed.is_some() && worker_link.worker_link_of != place {
@@ -93,7 +95,8 @@ impl<M: PeerCodec> Peers<M> {
         Ok(())
     }
 
-    /// Leaves a worker link with its channel. With the last one the dialing side is up.
+    /// Attaches a ready worker link to its channel. When the dialer has attached the last one, it completes the
+    /// handshake.
     pub(super) fn attach(&mut self, mut worker_link: Box<Connection>, out: &mut Vec<PeerEvent<M>>) {
         worker_link.deregister(&self.registry);
         let Some((token, number)) = worker_link.worker_link_of else {
@@ -119,7 +122,7 @@ impl<M: PeerCodec> Peers<M> {
         }
     }
 
-    /// Keeps the worker links of a channel that is up for the caller.
+    /// Queues the worker links of an established channel for `take_worker_links`.
     pub(super) fn release_worker_links(&mut self, channel: &mut Connection, store: StoreId) {
         let worker_links =
             std::mem::take(&mut channel.worker_links)

@@ -1,4 +1,4 @@
-//! What needs a look inside: limits too large to be reached from outside.
+//! White-box tests of limits that are too large to reach through the public interface.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -38,7 +38,7 @@ fn bind(store: u64, addresses: &[(u64, &str)], resolver: Box<dyn Resolve>) -> (P
     )
 }
 
-/// Rounds of both until the condition holds; the clock gains 10 ms with each.
+/// Drives the nodes until the condition holds. The clock advances 10 ms per round.
 fn until(
     nodes: &mut [(Peers, Poll)],
     now_us: &mut u64,
@@ -78,8 +78,8 @@ fn pair(now_us: &mut u64) -> [(Peers, Poll); 2] {
     nodes
 }
 
-/// Readiness is reported at its edges: what a bounded read leaves behind must be reported again although
-/// nothing new comes in.
+/// Readiness is edge-triggered: data that a bounded read leaves behind must be reported again, although nothing new
+/// arrives.
 #[test]
 fn what_a_turn_leaves_unread_is_read_in_the_next() {
     let mut now_us = 0;
@@ -126,7 +126,7 @@ fn a_peer_that_takes_nothing_is_dropped_before_memory_runs_out() {
     });
 }
 
-/// Knows a name by steps: not yet, an error, a wrong address, the right one.
+/// A resolver whose successive answers are: pending, an error, a wrong address, the right one.
 struct Steps(u32, SocketAddr, SocketAddr);
 
 impl Resolve for Steps {

@@ -1,4 +1,4 @@
-//! Deadlines, pings and dialing.
+//! The periodic work of [`Peers`]: timeouts, pings and redialing.
 
 use super::Peers;
 use crate::connection::PAUSE_US_MIN;

@@ -1,5 +1,5 @@
-//! Nodes on loopback sockets, driven by one thread and a clock that runs by rounds, so that waits of seconds
-//! cost nothing and no test measures time.
+//! A test network: nodes on loopback sockets, driven by one thread with a simulated clock, so that timeouts of seconds
+//! cost nothing and no test measures real time.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -190,7 +190,7 @@ impl Node {
     }
 }
 
-/// A peer written by hand, byte by byte, as `docs/internals/formats-wire.md` draws it.
+/// A fake peer that writes raw bytes, as `docs/internals/formats-wire.md` draws them.
 pub(crate) struct ByHand(pub(crate) TcpStream);
 
 impl ByHand {

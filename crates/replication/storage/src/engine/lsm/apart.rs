@@ -1,16 +1,16 @@
-//! Large values lie apart from their keys.
+//! Value separation: large values are stored away from their keys, in a key range of their own.
 //!
-//! The tree ends a block behind the value that fills it, and reads and checks whole blocks. So a small key in front of a
-//! value of 64 MiB would cost 64 MiB with each read. Instead, the key of a large value gets a marker, and the value goes
-//! into a range of the engine's own:
+//! The tree ends a block after the value that fills it, and always reads and verifies whole blocks. A small row stored
+//! just before a 64 MiB value would therefore cost 64 MiB on every read. So the key of a large value holds only a
+//! marker, and the value moves to an internal key:
 //!
 //! ```text
 //! 00 FE 00 | key    the value
-//! 00 FE 01 | key    empty: tells a flush that there is a value to delete, without reading it
+//! 00 FE 01 | key    an empty note: lets a flush see that there is a value to delete, without reading it
 //! key               MARKER
 //! ```
 //!
-//! The three rows change in one run, so every version of the tables has all of them or none.
+//! All three rows are written in the same run, so every version of the tables has all of them or none.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,23 +22,24 @@ use super::merge::changes;
 use super::tree::{Disk, Item, Tables};
 use crate::engine::{EngineError, KEY_BYTES_MAX, OWN, bounds};
 
-/// Values from this length on. Reading less than that for nothing takes microseconds.
+/// Values of at least this size are separated. Reading a smaller one needlessly costs only microseconds.
 const LARGE_BYTES: usize = 64 << 10;
-/// Without a value apart, these bytes are an ordinary value.
+/// Stands in for a separated value. If the key has no separated value, these bytes are an ordinary value.
 pub(super) const MARKER: &[u8] = b"\xffapart\x9c\x47";
 
-/// The third byte of a row's key.
+/// The third byte of an internal key.
 const VALUE: u8 = 0;
 const NOTE: u8 = 1;
-/// The first key behind the engine's own.
+/// The first key after the internal keys.
 const BEHIND_OWN: &[u8] = &[OWN[0], OWN[1] + 1];
 const PREFIX_BYTES: usize = OWN.len() + 1;
 
-/// From the first key up to the second; to the end if that is empty.
+/// `[start, end)`; an empty `end` is the end of the key space.
 pub(super) type Range = (Bytes, Bytes);
 
 fn own(kind: u8, key: &[u8]) -> Bytes {
-    // Only the bound of a range can be too long, and no key that fits lies between it and its beginning.
+    // Only a range bound can be too long. Truncating it is safe: no key that fits sorts between the bound and its
+    // prefix.
     [OWN, &[kind], &key[..key.len().min(KEY_BYTES_MAX - PREFIX_BYTES)]]
         .concat()
         .into()
@@ -52,14 +53,14 @@ fn goes_apart(key: &[u8], value: Option<&[u8]>) -> bool {
     value.is_some_and(|value| value.len() >= LARGE_BYTES) && fits(key)
 }
 
-/// The parts of `[start, end)` in front of the engine's own keys and behind them, as far as there are any.
+/// Splits `[start, end)` into the parts before and after the internal keys. An empty part is `None`.
 pub(super) fn around_own<'a>(start: &'a [u8], end: &'a [u8]) -> [Option<(&'a [u8], &'a [u8])>; 2] {
     let first_end = if end.is_empty() { OWN } else { end.min(OWN) };
     [(start, first_end), (start.max(BEHIND_OWN), end)]
         .map(|(start, end)| bounds(start, end).map(|_| (start, end)))
 }
 
-/// The engine's own ranges for the keys of `[start, end)`.
+/// The internal ranges that hold the values and notes for the keys of `[start, end)`.
 pub(super) fn own_ranges(start: &[u8], end: &[u8]) -> [Range; 2] {
     [VALUE, NOTE].map(|kind| match end {
         [] => (own(kind, start), own(kind + 1, b"")),
@@ -74,7 +75,7 @@ impl Tables {
             .transpose()
     }
 
-    /// The value that a row of the tables stands for.
+    /// Resolves a stored row to its value, following the marker of a separated value.
     pub(super) fn value(&self, key: &[u8], row: Bytes, disk: Disk) -> Result<Bytes, EngineError> {
         if row == MARKER && fits(key) {
             return Ok(self.row(&own(VALUE, key), disk)?.unwrap_or(row));
@@ -82,7 +83,7 @@ impl Tables {
         Ok(row)
     }
 
-    /// The run that adds these memtables, newest first, to the tables.
+    /// The sorted run that flushes these memtables (newest first), with large values separated.
     pub(super) fn run_of<'a>(
         &self,
         memtables: &'a [Arc<Memtable>],
@@ -92,7 +93,7 @@ impl Tables {
             .next()
             .transpose()?
             .is_some();
-        // The keys whose own rows change.
+        // The keys that gain or lose a separated value.
         let mut keys = Vec::new();
         if has_notes
             || memtables
@@ -131,8 +132,8 @@ impl Tables {
             .chain(changes(memtables, BEHIND_OWN, b"", marked)))
     }
 
-    /// The deletes for what is left in these own ranges. A value and its note go together, also if only one of them is
-    /// found: a flush may add both meanwhile, and a value without its note would stay for ever.
+    /// Tombstones for the rows left in these internal ranges. A value and its note are always deleted together, even if
+    /// only one is found: a concurrent flush may add both, and a value without its note would leak.
     pub(super) fn deletes_of_own(
         &self,
         ranges: &[Range],

@@ -1,13 +1,16 @@
-//! The thread that merges tables, so that reads look at few of them, and so that deleted data frees its space.
+//! The compaction thread. It merges tables, so that reads check few of them and deleted data frees its space.
 //!
-//! Merges by size leave deleted data where it is if nothing more is written, or if a few small deletes hide much. So there
-//! are merges by what is dead as well. They begin when a range was dropped, when the store is idle or takes no writes, or
-//! when half of the data is deleted, and only if they free enough.
+//! There are three triggers:
 //!
-//! Deletes also cost the scans that pass over them, where they form no [void](super::voids). Once that has taken about as
-//! long as merging everything would, everything is merged.
+//! - Size: ordinary leveled compaction.
+//! - Dead data: leveled compaction leaves deleted data in place if writes stop, or if a few small tombstones hide much.
+//!   So the thread also compacts when a range was dropped, when the store is idle or short of space, or when half of
+//!   the data is deleted, provided that this frees enough.
+//! - Scan cost: scans pay for every tombstone that is not in a cached [tombstone range](super::tombstone_ranges). Once
+//!   they have lost about as much time as a full compaction takes, everything is compacted.
 //!
-//! A merge asks for room before it begins, and is given up if others need it meanwhile. Then it is tried again later.
+//! A compaction checks for free disk space before it starts. It is aborted, and retried later, if others need the space
+//! meanwhile.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -16,36 +19,38 @@ use super::layers::{Shared, TICK};
 use super::tree::{Level, Step};
 use crate::engine::{BatchSeq, EngineError};
 
-/// Ticks in a row without a change, after which the store is idle.
+/// The store is idle after this many consecutive ticks without a write.
 const IDLE_AFTER: u32 = 3;
-/// Ticks until something that found no room is tried again.
+/// Ticks until a compaction that found no disk space is retried.
 const AGAIN_AFTER: u32 = 5;
-/// Runs in the first level that are merged, and those from which on nothing else goes before them.
+/// The number of level 0 runs that triggers a compaction, and the number at which they take priority over all other
+/// work.
 const RUNS: u8 = 4;
 const RUNS_WAITING: usize = 8;
-/// What merges by size take from the levels below the first, at most as a rule.
+/// The usual upper limit on what a leveled compaction reads from the levels below level 0.
 pub(super) const MERGED_MAX: u64 = 128 << 20;
-/// Less than this may stay.
+/// Less dead data than this is never worth a compaction.
 const RECLAIMED_FROM: u64 = 1 << 20;
-/// Of all bytes at least one in so many must seem dead: on a store that is short of space, idle, or busy.
+/// A compaction is worthwhile if at least one byte in this many seems dead: when the store is short of space, idle, or
+/// busy.
 const WORTH_SHORT: u64 = 64;
 const WORTH_IDLE: u64 = 8;
 const WORTH_BUSY: u64 = 2;
-/// If what lives fits into so many tables, everything is written anew at once. Nothing else is merged meanwhile.
+/// If the live data fits into this many tables, it is rewritten by one full compaction, which blocks all others.
 const REWRITTEN_TABLES_MAX: u64 = 64;
-/// Merging an item takes about as long as passing over so many deletes, and the syncs of a merge as long as so many.
+/// The cost of a compaction, measured in tombstones skipped by a scan: per item, and fixed for its syncs.
 const SKIPS_PER_ITEM: u64 = 4;
 const SKIPS_PER_MERGE: u64 = 200_000;
-/// Tables whose filters and indexes are read between two merges, after a start.
+/// After a start, the filters and indexes of this many tables are preloaded between two compactions.
 const PRELOADED_AT_ONCE: usize = 16;
 
-/// How much of the tables may be hidden by newer changes.
+/// Totals over all tables, from which the amount of dead data is estimated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 struct Census {
     bytes: u64,
-    /// Items that are no deletes.
+    /// Items that are not tombstones.
     values: u64,
-    /// Items that may hide an older one: those above the last level, and deletes in it.
+    /// Items that may shadow an older one: all above the last level, and the tombstones in it.
     hiding: u64,
     deletes: u64,
 }
@@ -58,14 +63,14 @@ impl Census {
             census.bytes += level.bytes;
             census.values += level.items - level.tombstones;
             census.deletes += level.tombstones;
-            // Runs of the first level may hide each other.
+            // Runs in level 0 may shadow each other.
             let is_last = last == Some(nth) && nth > 0;
             census.hiding += if is_last { level.tombstones } else { level.items };
         }
         census
     }
 
-    /// At most so many bytes are dead if so many items hide one, and all are about as large as each other.
+    /// An upper bound on the dead bytes if `hiding` items each shadow one, assuming items of equal size.
     fn dead_bytes(&self, hiding: u64) -> u64 {
         match hiding {
             0 => 0,
@@ -75,26 +80,26 @@ impl Census {
     }
 }
 
-/// What the thread remembers.
+/// The state of the compaction thread.
 pub(super) struct Compactor<'a> {
     shared: &'a Shared,
-    /// Changes up to the last tick, and ticks since there were any.
+    /// The engine's change count at the last tick, and the ticks since it last moved.
     seen: u64,
     idle_ticks: u32,
-    /// Ticks until the next attempt.
+    /// Ticks to wait before the next attempt, after running out of disk space.
     pause: u32,
-    /// A range was dropped, and its space is still to be freed.
+    /// A range was dropped, and its space has not been reclaimed yet.
     has_dropped: bool,
-    /// Items that an attempt has left: they hide nothing.
+    /// How many of the possibly shadowing items an earlier attempt found to shadow nothing.
     known: u64,
-    /// Ticks until a sample is taken again, if the store is busy or the census does not ask for one. It reads the indexes
-    /// of the tables, so the larger they are, the more.
+    /// Ticks until the next sample, if the store is busy or the statistics do not call for one. Sampling reads the
+    /// tables' indexes, so the pause grows with their size.
     sample_pause: u64,
-    /// The tables when their live bytes were last estimated, and what came of it.
+    /// The statistics at the last sample, and the live bytes that it estimated.
     sampled: (Census, u64),
-    /// Deletes that scans had passed over by the last merge for their sake.
+    /// The count of tombstones skipped by scans, as of the last compaction that it triggered.
     skipped: u64,
-    /// The next such merge waits until this batch is in the tables.
+    /// The next compaction for scan cost waits until this batch is flushed.
     purge_after: Option<BatchSeq>,
 }
 
@@ -114,7 +119,7 @@ impl<'a> Compactor<'a> {
         }
     }
 
-    /// Until the engine is closed, or an error.
+    /// Runs until the engine is closed or fails.
     pub(super) fn run(mut self) -> Result<(), EngineError> {
         let mut ticked = Instant::now();
         let mut cold = Some((Arc::clone(&self.shared.layers().tables), 0));
@@ -124,14 +129,14 @@ impl<'a> Compactor<'a> {
                 self.shared.ask_to_merge(&mut self.shared.layers());
                 (from..to).all(|nth| tables.preload(nth)).then_some((tables, to))
             });
-            // By the clock, since flushes may wake this thread all the time.
+            // Ticks follow the clock, because flushes may wake this thread constantly.
             if ticked.elapsed() >= TICK {
                 ticked = Instant::now();
                 self.tick();
             }
             let _merging = self.shared.room.merging();
             self.has_dropped |= self.shared.clear_tables()?;
-            // What frees space may find room where the others do not.
+            // All three are tried: a compaction that frees space may fit where the others do not.
             if self.pause == 0
                 && [self.free_space()?, self.purge_deletes()?, self.merge_by_size()?].contains(&Step::NoRoom)
             {
@@ -159,7 +164,7 @@ impl<'a> Compactor<'a> {
         self.shared.layers().tables.levels.clone()
     }
 
-    /// One merge, so that dropped ranges and deleted data need not wait for all of them.
+    /// Runs a single leveled compaction, so that dropped ranges and dead data need not wait for a whole series.
     fn merge_by_size(&self) -> Result<Step, EngineError> {
         let levels = self.levels();
         let below = levels[1..].iter().find(|level| level.tables > 0);
@@ -175,7 +180,7 @@ impl<'a> Compactor<'a> {
     }
 
     fn merge(&self, runs: u8, table_bytes: u64) -> Result<Step, EngineError> {
-        // Below the first level the tree merges only with a level's first run.
+        // Below level 0, the tree only compacts with a level's first run.
         debug_assert!(self.levels()[1..].iter().all(|level| level.runs <= 1));
         let step = self.shared.tree.merge(runs, table_bytes)?;
         if step == Step::Done {
@@ -185,7 +190,7 @@ impl<'a> Compactor<'a> {
         Ok(step)
     }
 
-    /// Frees what is dead, if that is due and worthwhile.
+    /// Compacts to reclaim dead data, if that is due and frees enough.
     pub(super) fn free_space(&mut self) -> Result<Step, EngineError> {
         let census = Census::of(&self.levels());
         self.known = self.known.min(census.hiding);
@@ -196,11 +201,11 @@ impl<'a> Compactor<'a> {
         } else if self.sample_pause > 0 {
             return Ok(Step::Nothing);
         } else {
-            // What is written now is mostly new.
+            // A busy store mostly writes new keys, so count only tombstones.
             (census.deletes.saturating_sub(self.known), WORTH_BUSY)
         };
         let worth = RECLAIMED_FROM.max(census.bytes / part);
-        // One delete may hide 64 MiB. So unless the store is busy, the sample decides now and then, whatever the census says.
+        // One tombstone may hide 64 MiB. So unless the store is busy, sample now and then, whatever the statistics say.
         let is_due = part != WORTH_BUSY && self.sample_pause == 0;
         if census.bytes < worth || census.dead_bytes(hiding) < worth && !is_due {
             self.has_dropped = false;
@@ -220,7 +225,7 @@ impl<'a> Compactor<'a> {
             _ => match self.bring_down()? {
                 Some(step) => step,
                 None => {
-                    // It goes on when the store is idle or short of space, at the latest.
+                    // Interrupted. It resumes at the latest when the store is idle or short of space.
                     (self.has_dropped, self.sample_pause) = (false, census.bytes / table_bytes);
                     return Ok(Step::Done);
                 }
@@ -230,18 +235,19 @@ impl<'a> Compactor<'a> {
         self.sample_pause = left.bytes / table_bytes;
         if step != Step::NoRoom {
             self.has_dropped = false;
-            // What has come meanwhile is yet to be looked at.
+            // Items that were flushed meanwhile have not been examined.
             self.known = left.hiding.min(census.hiding);
         }
         Ok(step)
     }
 
-    /// Merges deletes away, if scans have lost enough time over them.
+    /// Compacts tombstones away, if scans have lost enough time skipping them.
     pub(super) fn purge_deletes(&mut self) -> Result<Step, EngineError> {
         let (shared, census) = (self.shared, Census::of(&self.levels()));
         let cost = SKIPS_PER_MERGE + SKIPS_PER_ITEM * (census.values + census.deletes);
         if self.purge_after.is_none() && shared.tree.figures().skipped_deletes - self.skipped >= cost {
-            // They may be in memory. This thread must not wait for a flush, which may be waiting for it.
+            // The tombstones may still be in memtables. Request a flush but do not wait: the flush may be waiting for
+            // this thread.
             self.purge_after = Some(shared.last_batch());
             shared.ask_to_flush(&mut shared.layers());
         }
@@ -253,7 +259,7 @@ impl<'a> Compactor<'a> {
             return Ok(Step::Nothing);
         }
         let (bytes, table_bytes) = (Census::of(&self.levels()).bytes, shared.options.table_bytes);
-        // The store may be busy, so nothing long is done at once.
+        // The store may be busy, so run a full compaction only if it is small.
         let step = if (1..=2 * MERGED_MAX).contains(&bytes) && shared.room.has_for_merge(bytes) {
             let step = shared.tree.merge_all(table_bytes)?;
             shared.publish(None)?;
@@ -265,8 +271,8 @@ impl<'a> Compactor<'a> {
         Ok(step)
     }
 
-    /// The bytes that live, by a sample. The census errs both ways where values differ in size, and takes new keys for
-    /// newer values of old ones.
+    /// Estimates the live bytes by sampling. The statistics err both ways when values differ in size, and mistake new
+    /// keys for overwrites.
     fn alive_bytes(&mut self, census: Census) -> Result<u64, EngineError> {
         if self.sampled.0 != census {
             let tables = Arc::clone(&self.shared.layers().tables);
@@ -275,10 +281,13 @@ impl<'a> Compactor<'a> {
         Ok(self.sampled.1)
     }
 
-    /// Brings everything into the last level, where deletes end, in steps that take little room each. The tree merges no
-    /// table that lies over more than fifty of the next level, or reaches out of it: what such a one hides stays until
-    /// merges by size come by. None if it was interrupted: by runs that wait, or by deletes after which there may be a
-    /// shorter way.
+    /// Compacts everything into the last level, where tombstones are dropped, in steps that each need little disk
+    /// space.
+    ///
+    /// The tree does not compact a table that overlaps more than fifty tables of the next level, or extends beyond that
+    /// level's range. What such a table shadows stays until a leveled compaction reaches it.
+    ///
+    /// Returns `None` if interrupted, either by a backlog in level 0 or by new deletions that may allow a cheaper way.
     pub(super) fn bring_down(&self) -> Result<Option<Step>, EngineError> {
         let mut before = Census::of(&self.levels());
         let table_bytes = self.shared.options.table_bytes;
@@ -295,7 +304,7 @@ impl<'a> Compactor<'a> {
             // With a threshold of 0, no level but the last may hold anything.
             let mut step = self.merge(0, table_bytes)?;
             if step == Step::Nothing && runs > 0 {
-                // What cannot be merged hides the first level from the tree.
+                // The tree may be stuck on a table that it cannot compact, and then overlooks level 0.
                 step = self.merge(1, table_bytes)?;
             }
             match step {

@@ -1,8 +1,9 @@
-//! Ranges that are dropped.
+//! Dropping key ranges, in the manner of RocksDB's `DeleteFilesInRange`.
 //!
-//! Keys in memory get deletes at once, slice by slice. Then the thread that merges deletes the tables that lie wholly in
-//! the range, and writes deletes for what is left at their edges. So a large range costs little more than a small one,
-//! and most of its space comes back at once. All ranges that are due share one run of deletes, and so its syncs.
+//! Keys in the memtables get tombstones right away, a slice per call. Then the compaction thread deletes the tables
+//! that lie entirely within the range, and writes tombstones for the keys left at its edges. So a large range costs
+//! little more than a small one, and most of its space is freed at once. All ranges that are due share one run of
+//! tombstones, and so its syncs.
 
 use std::ops::RangeInclusive;
 use std::slice;
@@ -18,27 +19,28 @@ use super::merge::changes;
 use super::tree::{Item, Step};
 use crate::engine::{EngineError, bounds};
 
-/// A call looks at so many keys for each that it may delete: others are deleted already.
+/// A call examines this many keys for each one that it may delete, because some are already deleted.
 const LOOKS_PER_DELETE: usize = 4;
 
-/// How far the tables are.
+/// The progress of a range drop.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Below {
-    /// They may have keys of the range, and flushes may add some.
+    /// The memtables may still have keys of the range, which flushes may add to the tables.
     Unknown,
-    /// All that is in memory is deleted: the thread that merges can begin.
+    /// The memtables are done: the compaction thread can start on the tables.
     Due,
     Underway,
-    /// They have none.
+    /// The tables have no keys of the range either.
     Empty,
 }
 
 pub(super) struct Dropping {
     start: Bytes,
     end: Bytes,
-    /// Of the keys in the range. Each written key is compared with hundreds of ranges after a `FLUSHALL`.
+    /// The range's bounds as 16-byte prefixes, for a fast test: after a `FLUSHALL`, every written key is checked
+    /// against hundreds of ranges.
     heads: RangeInclusive<u128>,
-    /// In memory, the keys of the range before this are deleted.
+    /// The memtables' keys before this one have been deleted.
     next: Bytes,
     below: Below,
 }
@@ -52,7 +54,7 @@ impl Dropping {
         key >= &self.start[..] && (self.end.is_empty() || key < &self.end[..])
     }
 
-    /// A value was written while the range is dropped: it is looked through again.
+    /// Restarts the drop, because a value was written into the range meanwhile.
     fn start_over(&mut self) {
         self.next = self.start.clone();
         self.below = Below::Unknown;
@@ -60,7 +62,7 @@ impl Dropping {
 }
 
 impl Layers {
-    /// Tells the ranges that are being dropped of a key that gets a value.
+    /// Restarts the drop of every range that contains this newly written key.
     pub(super) fn note_put(&mut self, key: &[u8]) {
         let head = head(key);
         let hit = self
@@ -70,7 +72,7 @@ impl Layers {
         hit.for_each(Dropping::start_over);
     }
 
-    /// The same for all keys of a memtable.
+    /// Restarts the drop of every range in which this memtable has a key.
     pub(super) fn note_memtable(&mut self, memtable: &Arc<Memtable>) {
         for range in &mut self.dropping {
             if changes(slice::from_ref(memtable), &range.start, &range.end, |_, _| ())
@@ -82,8 +84,8 @@ impl Layers {
         }
     }
 
-    /// Deletes the next keys of the range, at most `limit`, as far as they are in memory. Returns how many. If that was
-    /// all, the tables are due.
+    /// Deletes up to `limit` further keys of the range from the memtables, and returns how many. Once none is left, the
+    /// range is due for the compaction thread.
     fn delete_next(&mut self, dropping: &mut Dropping, limit: usize) -> usize {
         let memtables: Vec<_> = self.memtables().cloned().collect();
         let found = changes(&memtables, &dropping.next, &dropping.end, |key, value| {
@@ -141,7 +143,7 @@ impl Shared {
         Ok(is_left)
     }
 
-    /// Removes from the tables what is being dropped. Returns whether there was any such range.
+    /// Removes the ranges that are due from the tables. Returns whether there were any.
     pub(super) fn clear_tables(&self) -> Result<bool, EngineError> {
         let mut ranges = Vec::new();
         for dropping in &mut self.layers().dropping {

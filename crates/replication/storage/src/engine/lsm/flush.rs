@@ -1,4 +1,4 @@
-//! The thread that writes memtables to the tables.
+//! The flush thread, which writes sealed memtables to level 0 as one sorted run.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,14 +7,14 @@ use super::layers::{Flush, Shared};
 use super::tree::Step;
 use crate::engine::EngineError;
 
-/// Runs in the first level from which on flushes wait for merges: the format of the tree ends at 255. Writes are slowed
-/// long before.
+/// Flushes wait for compaction when level 0 has this many runs, because the tree's format allows only 255. Writes are
+/// throttled long before.
 const RUNS_MAX: usize = 200;
 const RETRY_EVERY: Duration = Duration::from_millis(100);
-/// After so many retries without room the disk counts as failed.
+/// After this many retries without disk space, the engine fails.
 const RETRIES_MAX: u32 = if cfg!(test) { 20 } else { 300 };
 
-/// Until the engine is closed, or an error.
+/// Runs until the engine is closed or fails.
 pub(super) fn run(shared: &Shared) -> Result<(), EngineError> {
     while let Some(flush) = shared.next_flush() {
         if !write(shared, &flush)? {
@@ -25,7 +25,7 @@ pub(super) fn run(shared: &Shared) -> Result<(), EngineError> {
     Ok(())
 }
 
-/// Returns false if the engine is closed before it is done.
+/// Writes one run, waiting for disk space if necessary. Returns false if the engine is closed first.
 fn write(shared: &Shared, flush: &Flush) -> Result<bool, EngineError> {
     let bytes = flush.bytes();
     if bytes == 0 {
@@ -34,7 +34,7 @@ fn write(shared: &Shared, flush: &Flush) -> Result<bool, EngineError> {
     let mut retries = 0;
     while !shared.room.is_closing() {
         let runs = shared.layers().tables.levels[0].runs;
-        // They will make room, or say that they cannot.
+        // A running compaction may free space, so retries do not count while there is one.
         let is_merging = shared.room.is_merging();
         if runs < RUNS_MAX && shared.room.has(bytes) {
             let memtables: Vec<_> = flush.memtables.iter().rev().cloned().collect();

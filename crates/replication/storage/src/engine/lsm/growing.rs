@@ -1,11 +1,12 @@
-//! Has tables written to the device while they grow, so that no sync of the Raft log finds much to do.
+//! Incremental writeback of tables while they are written, like RocksDB's `bytes_per_sync`. It keeps the Raft log's
+//! syncs on the same device short.
 //!
-//! Their bytes pile up in two places: in the page cache ([`begin_to_write`]), and in the device's own cache, which the next
-//! sync of any file has to empty. A thread beside the writer drains both. The writer cannot, since the tree calls nothing
-//! of ours while it merges deletes.
+//! A new table's bytes pile up in two places: the page cache ([`begin_to_write`]) and the device's write cache, which
+//! the next sync of any file has to empty. A helper thread drains both. The writing thread cannot do that itself,
+//! because the tree calls none of our code while it compacts tombstones.
 //!
-//! The device's cache is emptied by a sync of another file. One of a table could use up the report of a failed write,
-//! which the table's last sync must get.
+//! The device's cache is emptied by syncing a different file. Syncing the table could consume the report of a failed
+//! write, which the table's final sync must get.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -19,26 +20,26 @@ use lsm_tree::SequenceNumberCounter;
 use crate::disk::{begin_to_write, is_full};
 
 const LOOK_EVERY: Duration = Duration::from_millis(5);
-/// A table that has gained no piece in so many looks is complete.
+/// A table that has not grown by a piece in this many polls is considered complete.
 const LOOKS_IN_VAIN: u32 = 1000;
 /// Less is not worth a request to the device.
 const PIECE_BYTES: u64 = 256 << 10;
-/// So many bytes in the device's cache are worth a sync.
+/// The device's cache is emptied once this many bytes were written back.
 const SYNCED_FROM: u64 = 2 << 20;
 
-/// Where a tree's new tables appear.
+/// Finds the tables that a tree is writing.
 #[derive(Clone)]
 pub(super) struct Growing {
     pub(super) folder: PathBuf,
-    /// Gives each table its number, which is its file's name.
+    /// The tree's counter of table numbers, which are also the file names.
     pub(super) ids: SequenceNumberCounter,
-    /// A file on the same device that holds no data.
+    /// An empty file on the same device, which is synced to empty the device's cache.
     pub(super) neighbor: Arc<File>,
-    /// Of a sync of that file. The device may have lost a part of a table then, and tells nobody else.
+    /// The error of such a sync. The device may have lost part of a table, and reports that only once.
     pub(super) failure: Arc<OnceLock<String>>,
 }
 
-/// The thread ends when this is dropped.
+/// Stops the writeback thread when dropped.
 pub(super) struct Writeback(Option<(Sender<()>, JoinHandle<()>)>);
 
 impl Drop for Writeback {
@@ -59,13 +60,14 @@ struct Progress {
 
 struct Table {
     path: PathBuf,
-    /// Asked for so far.
+    /// Writeback has been started up to this offset.
     begun_bytes: u64,
     looks_in_vain: u32,
 }
 
 impl Growing {
-    /// For the tables that any thread begins from now on. If the system gives no thread, syncs only take longer.
+    /// Starts a thread that writes back all tables created from now on. If no thread can be spawned, syncs just take
+    /// longer.
     pub(super) fn write_back(&self) -> Writeback {
         let (growing, (alive, dropped)) = (self.clone(), channel());
         let mut progress = Progress {
@@ -83,10 +85,10 @@ impl Growing {
     }
 
     fn look(&self, progress: &mut Progress) {
-        // First, since what the last look has begun is with the device by now.
+        // Sync first: the writeback started by the previous poll has reached the device by now.
         if progress.unsynced_bytes >= SYNCED_FROM {
             progress.unsynced_bytes = 0;
-            // A full disk is for the writer to find.
+            // A full disk is left for the writer to report.
             if let Err(error) = self.neighbor.sync_data()
                 && !is_full(&error)
             {
@@ -132,7 +134,7 @@ mod tests {
         let (id, mut progress) = (growing.ids.next(), Progress::default());
         growing.look(&mut progress);
         let table = File::create(growing.folder.join(id.to_string())).unwrap();
-        // In KiB: its size, what is written back, and what of that awaits a sync.
+        // In KiB: the table's size, the part written back, and the part of that which awaits a sync.
         for (size, begun, unsynced) in [
             (100, 0, 0),
             (900, 900, 900),

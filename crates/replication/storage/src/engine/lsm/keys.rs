@@ -1,7 +1,8 @@
-//! Compares keys by their first 16 bytes, as integers. These decide nearly every comparison: a key of the store begins
-//! with its kind, space, slot and hash.
+//! Fast key comparison: the first 16 bytes of a key, its *head*, are compared as one integer. They decide nearly every
+//! comparison, because a key of the store begins with its kind, space, slot and hash.
 
-/// The beginning of a key as a number, with zeros behind a short one. If two differ, the keys are in the same order.
+/// The first 16 bytes of a key as a big-endian number, padded with zeros. If two heads differ, the keys have the same
+/// order.
 #[inline]
 pub(super) fn head(key: &[u8]) -> u128 {
     match key.first_chunk() {
@@ -10,7 +11,7 @@ pub(super) fn head(key: &[u8]) -> u128 {
     }
 }
 
-/// The same for eight bytes from an offset on.
+/// Eight bytes of a key from an offset, as a big-endian number padded with zeros.
 #[inline]
 pub(super) fn word(key: &[u8], from: usize) -> u64 {
     let rest = key.get(from..).unwrap_or_default();
@@ -24,7 +25,7 @@ pub(super) fn word(key: &[u8], from: usize) -> u64 {
     last.checked_shl(64 - 8 * rest.len() as u32).unwrap_or(0)
 }
 
-/// The first of `from..to` for which `is_before` does not hold.
+/// Binary search: the first index in `from..to` for which `is_before` is false.
 pub(super) fn partition(mut from: usize, mut to: usize, is_before: impl Fn(usize) -> bool) -> usize {
     while from < to {
         let middle = from.midpoint(to);
@@ -80,11 +81,11 @@ impl SortedKeys {
         &self.bytes[at.checked_sub(1).map_or(0, |before| self.ends[before])..self.ends[at]]
     }
 
-    /// The first that is not before `key`.
+    /// The index of the first key that is at or after `key`.
     pub(super) fn seek(&self, key: &[u8]) -> Option<usize> {
         let head = head(key);
         let mut at = self.groups.partition_point(|other| *other < head) * Self::GROUP;
-        // Unlike those of a binary search, these loads do not wait for each other.
+        // A linear count is faster than a binary search here, because its loads are independent.
         at += self.heads[at..]
             .iter()
             .take(Self::GROUP)

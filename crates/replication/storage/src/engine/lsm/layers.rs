@@ -1,8 +1,9 @@
-//! What the engine's threads share: the memtables, the tables below them, and what is due.
+//! The state shared by the engine's threads: the *layers* (the memtables and the current version of the tables), and
+//! the pending background work. Write stalls are decided here too.
 //!
-//! One mutex guards the list of layers, and puts batches in order: nobody reads a disk, writes to one or frees much memory
-//! while holding it. Readers do not take it. They are shown a copy of the list, in which memtables and tables are exchanged
-//! together, so that none misses a change between them.
+//! One mutex guards the list of layers and serializes write batches. Nobody does disk I/O or frees much memory while
+//! holding it. Readers do not take it: they get an immutable copy of the list, like RocksDB's SuperVersion. A flush
+//! replaces memtables and tables in that copy together, so a reader never misses a change that moves between them.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -22,24 +23,26 @@ use super::voids::Voids;
 use crate::disk::Shrinker;
 use crate::engine::{BatchSeq, EngineError};
 
-/// Memtables in memory, in sizes of one, from which on writes wait for the disk.
+/// Writes stop when the unflushed data reaches this many times the memtable size.
 const HELD_BACK_FROM: usize = 32;
-/// Writes are slowed beyond so many memtables, and so many runs in the first level, at each of which reads have to look.
+/// Writes are slowed beyond this many unflushed memtables, or this many runs in level 0, each of which reads have to
+/// check.
 const SLOWED_FROM_MEMTABLES: usize = 6;
 const SLOWED_FROM_RUNS: usize = 20;
-/// What each of those beyond adds to the time of a byte: 4 ms a MiB.
+/// The delay per written byte for each memtable or run beyond those limits: 4 ms per MiB.
 const DELAY_NS: usize = 4;
-/// What a single batch adds at most.
+/// The longest delay for a single batch.
 const DELAY_MAX: Duration = Duration::from_millis(40);
-/// So many memtables of prepared batches are flushed, however small they are.
+/// This many sealed memtables, which prepared batches create, trigger a flush however small they are.
 const SEALED_MAX: usize = 8;
-/// Locks behind which readers find the layers. Handles take them in turn, so that workers do not share a cache line.
+/// The number of locks through which readers get the layers. Handles are spread over them, so that workers do not share
+/// a cache line.
 const WINDOWS: usize = 8;
-/// Memtables that stay after they were flushed, however small they are: each costs every read a look.
+/// The limit on flushed memtables kept as a cache, however small they are: every read checks each of them.
 pub(super) const RECENT_MAX: usize = 16;
-/// How often the threads check for work that nobody asks for.
+/// The interval of the background threads' periodic checks.
 pub(super) const TICK: Duration = Duration::from_secs(1);
-/// After so many ticks without a change, what is in memory goes to the tables: deletes may be small and free much.
+/// After this many ticks without a write the memtables are flushed: a few small tombstones may free much space.
 const IDLE_AFTER: u32 = 5;
 
 /// Counts what was written since the engine was opened.
@@ -51,37 +54,38 @@ pub(super) struct Written {
 }
 
 pub(super) struct Layers {
-    /// Takes changes.
+    /// The memtable that receives writes.
     active: Arc<Memtable>,
-    /// Oldest first.
+    /// The immutable memtables that await a flush, oldest first.
     sealed: Vec<Arc<Memtable>>,
-    /// The large prepared batches in those: the changes that were written before each, and its bytes.
+    /// The unflushed large prepared batches: the change count before each, and its size.
     pub(super) prepared: Vec<(u64, usize)>,
-    /// The tables have these already. The newest ones stay for reads of single keys. Oldest first.
+    /// Memtables that were flushed already, kept as a cache for point reads. Oldest first.
     recent: VecDeque<Arc<Memtable>>,
     pub(super) tables: Arc<Tables>,
-    /// Those of the tables.
+    /// The tombstone ranges of the tables.
     voids: Arc<Voids>,
-    /// What readers were shown before, and snapshots may still read. The engine's threads free it.
+    /// Earlier copies of the list, which snapshots may still use. The background threads free them, so that readers
+    /// never do.
     outdated: Vec<Arc<Current>>,
     outdated_stacks: Vec<Arc<Stack>>,
     pub(super) written: Written,
     /// What is durable.
     flushed: Written,
-    /// Somebody waits until so many changes are.
+    /// A flush was requested up to this change count.
     wanted: u64,
     pub(super) dropping: Vec<Dropping>,
     is_flush_asked: bool,
     is_merge_asked: bool,
-    /// Why a thread of the engine has ended. Nothing is accepted any more.
+    /// Why a background thread ended. Once this is set, all writes fail.
     failure: Option<String>,
 }
 
-/// Memtables that go to the tables as one.
+/// Memtables that are flushed together as one run.
 pub(super) struct Flush {
     /// Oldest first.
     pub(super) memtables: Vec<Arc<Memtable>>,
-    /// Everything up to here is in them, or durable already.
+    /// Once they are flushed, everything up to here is durable.
     up_to: Written,
 }
 
@@ -95,7 +99,7 @@ impl Flush {
 }
 
 impl Layers {
-    /// What the tables do not have, newest first.
+    /// The unflushed memtables, newest first.
     pub(super) fn memtables(&self) -> impl Iterator<Item = &Arc<Memtable>> {
         std::iter::once(&self.active).chain(self.sealed.iter().rev())
     }
@@ -104,14 +108,14 @@ impl Layers {
         self.memtables().map(|memtable| memtable.bytes()).sum()
     }
 
-    /// What shows that the disk does not keep up. A single huge batch does not, and must neither stop other shards nor
-    /// make its flush take the disk from them.
+    /// The unflushed bytes that count towards a write stall. The largest prepared batch is left out: a single huge
+    /// batch does not show that the disk lags, and must neither stall other shards nor lift the flush's rate limit.
     fn backlog_bytes(&self) -> usize {
         let largest = self.prepared.iter().map(|(_, bytes)| *bytes).max();
         self.unflushed_bytes().saturating_sub(largest.unwrap_or(0))
     }
 
-    /// How long a write of so many bytes waits, so that flushes and merges catch up before writes must stop.
+    /// The delay for a write of this size, which lets flushes and compactions catch up before writes must stop.
     pub(super) fn delay(&self, bytes: usize, memtable_bytes: usize) -> Duration {
         let memtables = (self.backlog_bytes() / memtable_bytes).saturating_sub(SLOWED_FROM_MEMTABLES);
         let runs = self.tables.levels[0].runs.saturating_sub(SLOWED_FROM_RUNS);
@@ -127,7 +131,7 @@ impl Layers {
         self.active.write(changes);
     }
 
-    /// Puts a memtable above all others.
+    /// Seals the active memtable and makes `memtable` the active one.
     pub(super) fn go_on_with(&mut self, memtable: Arc<Memtable>) {
         let before = std::mem::replace(&mut self.active, memtable);
         let is_of_use = before.len() > 0 || !read(&before.voids).is_empty();
@@ -166,7 +170,7 @@ impl Layers {
         self.prepared.retain(|(before, _)| *before >= flush.up_to.changes);
         let flushed = self.sealed.drain(..flush.memtables.len());
         if !self.dropping.is_empty() {
-            // Keys that are dropped in the tables must not show here.
+            // Do not cache them: they could serve keys that are being dropped from the tables.
             return;
         }
         self.recent.extend(flushed);
@@ -178,7 +182,7 @@ impl Layers {
         }
     }
 
-    /// Only what the tables do not have stays in memory. Returns how many memtables go.
+    /// Drops the cached, already flushed memtables. Returns how many there were.
     pub(super) fn forget_recent(&mut self) -> usize {
         std::mem::take(&mut self.recent).len()
     }
@@ -194,20 +198,20 @@ impl Layers {
 pub(super) struct Shared {
     layers: Mutex<Layers>,
     windows: [Padded<RwLock<Arc<Current>>>; WINDOWS],
-    /// Copies of what `layers` says, for workers that only read.
+    /// Copies of values in `layers`, readable without the lock.
     last_batch: AtomicU64,
     durable_batch: AtomicU64,
     pub(super) throttle: Throttle,
-    /// There may be something to flush.
+    /// Wakes the flush thread.
     to_flush: Condvar,
-    /// There may be something to merge.
+    /// Wakes the compaction thread.
     to_merge: Condvar,
-    /// More is durable, or never will be.
+    /// Signalled when a flush completes or the engine fails.
     flushed: Condvar,
     pub(super) tree: Tree,
     pub(super) room: Arc<Room>,
     pub(super) options: LsmOptions,
-    /// Earlier versions of the tables, which snapshots may still read. Locked by whoever publishes another one.
+    /// Earlier versions of the tables, which snapshots may still read. This lock also serializes `publish`.
     retired: Mutex<Vec<Arc<Tables>>>,
     shrinker: Shrinker,
 }
@@ -258,13 +262,13 @@ impl Shared {
         locked(&self.layers)
     }
 
-    /// The layers for a reader, which must not wait for the disk while it holds them.
+    /// The current layers, for a reader. The reader must not do disk I/O while it holds the guard.
     #[inline]
     pub(super) fn current(&self, handle: usize) -> RwLockReadGuard<'_, Arc<Current>> {
         read(&self.windows[handle % WINDOWS].0)
     }
 
-    /// Shows readers the list of layers, all at the same moment. Follows each change of it.
+    /// Publishes the list of layers to all readers atomically. Must follow every change of the list.
     pub(super) fn show(&self, layers: &mut Layers) {
         let current = layers.current();
         let mut windows = self.windows.each_ref().map(|window| write(&window.0));
@@ -286,12 +290,13 @@ impl Shared {
         drop(unread);
     }
 
-    /// Whether memory takes no more. A failed engine holds nobody back: the next write reports the failure.
+    /// Whether writes must stop. A failed engine stalls nobody, so that the next write reports the failure.
     fn is_full(&self, layers: &Layers) -> bool {
         layers.failure.is_none() && layers.backlog_bytes() >= HELD_BACK_FROM * self.options.memtable_bytes
     }
 
-    /// The layers for a change of so many bytes. If writes wait, then until there is memory for it.
+    /// Locks the layers for a write of this size, and applies any write stall: by blocking, or else through the
+    /// throttle.
     pub(super) fn layers_to_change(
         &self,
         action: &'static str,
@@ -318,7 +323,7 @@ impl Shared {
         Ok(layers)
     }
 
-    /// Notes a change, and has the memtables flushed if they are large.
+    /// Counts a change, and wakes the flush thread if a flush is due.
     pub(super) fn changed(&self, mut layers: MutexGuard<'_, Layers>) {
         layers.written.changes += 1;
         self.last_batch.store(layers.written.batch.0, Ordering::Release);
@@ -329,7 +334,7 @@ impl Shared {
         }
     }
 
-    /// The same for a batch, which gets its number.
+    /// Like `changed`, for a write batch. Returns the batch's number.
     pub(super) fn end_batch(&self, mut layers: MutexGuard<'_, Layers>) -> BatchSeq {
         layers.written.batch.0 += 1;
         let batch = layers.written.batch;
@@ -362,7 +367,7 @@ impl Shared {
         BatchSeq(self.last_batch.load(Ordering::Acquire))
     }
 
-    /// Waits until memtables are to be flushed. None if the engine is closed.
+    /// Waits until a flush is due, and seals the active memtable. Returns `None` if the engine is closed.
     pub(super) fn next_flush(&self) -> Option<Flush> {
         let next = self.options.new_memtable();
         let mut layers = self.layers();
@@ -394,7 +399,7 @@ impl Shared {
         None
     }
 
-    /// Waits until there may be something to merge, for a tick at most. Returns false if the engine is closed.
+    /// Waits for a compaction request, at most one tick. Returns false if the engine is closed.
     pub(super) fn next_merge(&self) -> bool {
         let is_idle = |layers: &mut Layers| !layers.is_merge_asked && !self.room.is_closing();
         let waited = self.to_merge.wait_timeout_while(self.layers(), TICK, is_idle);
@@ -407,7 +412,7 @@ impl Shared {
         self.to_merge.notify_one();
     }
 
-    /// Has readers see the tables as they are now, without the memtables that were flushed to them.
+    /// Publishes the tree's current tables to readers, and retires the memtables of `flush`, which they now contain.
     pub(super) fn publish(&self, flush: Option<Flush>) -> Result<(), EngineError> {
         let mut retired = self.retired();
         let before = Arc::clone(&self.layers().tables);
@@ -444,8 +449,8 @@ impl Shared {
         locked(&self.retired)
     }
 
-    /// Deletes the files of versions that nobody reads any more, and of what was given up. For the thread that merges, so
-    /// that a reader never does: a large file takes a while.
+    /// Deletes the files of versions that nobody reads any more, and the output of aborted work. The compaction thread
+    /// does this, so that a reader never waits for the deletion of a large file.
     pub(super) fn delete_files(&self) -> Result<(), EngineError> {
         self.free_outdated();
         let mut retired = self.retired();
@@ -469,7 +474,7 @@ impl Shared {
         self.tree.remove_leftovers(&held)
     }
 
-    /// Nothing is accepted any more, and nobody waits.
+    /// Fails the engine: all later writes fail, and all waiters are woken.
     pub(super) fn fail(&self, reason: String) {
         self.layers().failure.get_or_insert(reason);
         self.throttle.set_stopped(false);

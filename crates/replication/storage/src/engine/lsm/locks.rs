@@ -1,8 +1,8 @@
-//! Locks that ignore poison: a panic on any of the engine's threads, or on a writer's, ends the store anyway.
+//! Lock helpers that ignore poisoning: a panic on a background thread or a writer stops the store anyway.
 
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-/// Has its cache lines to itself.
+/// Aligns a value to a cache line, to avoid false sharing.
 #[derive(Default)]
 #[repr(align(64))]
 pub(super) struct Padded<T>(pub(super) T);

@@ -1,8 +1,9 @@
-//! Changes in memory. One thread at a time writes batches, and any number read meanwhile.
+//! The memtable: recent changes in memory, with one writer and any number of concurrent readers.
 //!
-//! Keys are spread over `stripe`s by their hash, and found there by a hash table. A B+-tree has their `order`, for scans.
-//! Each has a lock, which is held for a few rows and never for a batch. Batches are atomic all the same: a value carries the
-//! number of its batch, and a read passes over those of later batches. So a snapshot is just a number.
+//! Keys are spread over `stripe`s by hash, and each stripe has a hash table for point reads. A B+-tree (`order`) keeps
+//! the keys sorted for scans. Each of these has a lock, which is held for a few rows and never for a whole batch.
+//! Batches are still atomic, through MVCC: every value carries its batch number, and a read skips the versions of later
+//! batches. So a snapshot is just a batch number.
 
 mod arena;
 mod cursor;
@@ -29,9 +30,9 @@ use super::locks::{Padded, locked, read, write};
 use super::voids::{Voids, behind};
 
 const STRIPES: usize = 16;
-/// Longer values are copied outside of the lock, and shared with their readers.
+/// Longer values are copied outside the lock, and are reference-counted instead of copied for readers.
 const INLINE_BYTES_MAX: usize = 256 << 10;
-/// Reads at this batch see all that are complete.
+/// Reading at this batch number sees all complete batches.
 pub(super) const NEWEST: u64 = u64::MAX;
 
 /// The hash of a key, the same in all memtables.
@@ -41,7 +42,7 @@ pub(super) struct Hash(u64);
 impl Hash {
     #[inline]
     pub(super) fn of(key: &[u8]) -> Self {
-        /// Random, since clients choose the keys. Nothing that is read depends on it.
+        /// Random, against hash flooding by clients. No read result depends on it.
         static SEED: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(()));
         Self(xxh3_64_with_seed(key, *SEED))
     }
@@ -51,7 +52,7 @@ impl Hash {
     }
 }
 
-/// Where a key is.
+/// The location of a key's record.
 #[derive(Clone, Copy, Default)]
 struct Row {
     stripe: usize,
@@ -62,7 +63,7 @@ pub(super) struct Memtable {
     /// A Bloom filter with three bits in one word. Most reads of absent keys end here, without a lock.
     filter: Box<[AtomicU64]>,
     stripes: [Padded<RwLock<Stripe>>; STRIPES],
-    /// Whoever needs both locks takes this one first.
+    /// Lock order: this lock before any stripe's.
     order: Padded<RwLock<Order>>,
     /// The last complete batch.
     visible: AtomicU64,
@@ -71,12 +72,12 @@ pub(super) struct Memtable {
     len: AtomicUsize,
     bytes: AtomicUsize,
     value_bytes_max: AtomicUsize,
-    /// Those that scans have found for which this was the newest memtable.
+    /// The tombstone ranges that scans found while this was the active memtable.
     pub(super) voids: RwLock<Voids>,
 }
 
 impl Memtable {
-    /// One for about so many keys. With more, reads of absent keys get slower.
+    /// Creates a memtable whose Bloom filter is sized for this many keys. With more, reads of absent keys get slower.
     pub(super) fn for_keys(keys: usize) -> Self {
         let words = (keys / 8).next_power_of_two();
         Self {
@@ -92,25 +93,25 @@ impl Memtable {
         }
     }
 
-    /// Keys, deleted ones included.
+    /// The number of keys, including deleted ones.
     pub(super) fn len(&self) -> usize {
         self.len.load(Relaxed)
     }
 
-    /// Memory that its changes take, replaced values included.
+    /// The memory used, including overwritten values.
     pub(super) fn bytes(&self) -> usize {
         self.bytes.load(Relaxed)
     }
 
-    /// No value is longer.
+    /// The length of the longest value ever written.
     pub(super) fn value_bytes_max(&self) -> usize {
         self.value_bytes_max.load(Relaxed)
     }
 
-    /// Applies a batch, in which `None` deletes. The caller keeps other writers out.
+    /// Applies a batch, in which `None` deletes. The caller must exclude other writers.
     pub(super) fn write<'a>(&self, changes: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>) {
         let batch = self.visible.load(Relaxed) + 1;
-        // A snapshot that is taken later reads the values that are newest now, which stay anyway.
+        // A snapshot taken after this line reads the versions that are newest now, which are kept anyway.
         let pins = locked(&self.pins).clone();
         let (mut len, mut bytes, mut longest) = (self.len(), self.bytes(), self.value_bytes_max());
         for (key, value) in changes {
@@ -174,12 +175,13 @@ impl Memtable {
             return None;
         }
         let stripe = read(&self.stripes[hash.stripe()].0);
-        // Under the lock, or two more batches could take the place of this one's value.
+        // Loaded under the lock. Otherwise two more batches could reuse the memory of this batch's version.
         let batch = batch.min(self.visible.load(Acquire));
         Some(stripe.get(hash.0 as u32, key, batch)?.to_bytes())
     }
 
-    /// A border up to which no key from `key` on was added or revived after a batch. None if that holds to the end.
+    /// Scanning from `key`, a bound before which no key was added or undeleted after batch `since`. `None` if no key
+    /// was, up to the end.
     pub(super) fn next_gain(&self, key: &[u8], since: u64, is_reverse: bool) -> Option<Vec<u8>> {
         let row = read(&self.order.0).next_gain(key, since, is_reverse, self)?;
         let stripe = read(&self.stripes[row.stripe].0);

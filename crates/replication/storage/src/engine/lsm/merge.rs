@@ -1,4 +1,5 @@
-//! Ordered reads over several memtables and runs of tables, as one.
+//! The merging iterator: an ordered view over several memtables and sorted runs, in which the newest change of each key
+//! wins.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -10,12 +11,12 @@ use super::memtable::{Memtable, MemtableCursor, NEWEST};
 use super::tree::{Disk, RunCursor};
 use crate::engine::EngineError;
 
-/// A scan that must not wait is postponed after so many dead rows, which take about 0.2 ms.
+/// A non-blocking scan is postponed after this many tombstones and shadowed rows, which take about 0.2 ms.
 pub(super) const DEAD_MAX: u64 = 4096;
 
-/// What a scan reads, and how.
+/// The range and direction of a scan, and whether it may wait for the disk.
 pub(super) struct Course {
-    /// The start, and behind it the end.
+    /// The start and end keys, concatenated.
     bounds: Vec<u8>,
     start_len: usize,
     pub(super) is_reverse: bool,
@@ -23,7 +24,7 @@ pub(super) struct Course {
 }
 
 impl Course {
-    /// Up through `[start, end)`; an empty `end` is the end of the key space.
+    /// An ascending scan of `[start, end)`. An empty `end` is the end of the key space.
     pub(super) fn up(start: &[u8], end: &[u8], disk: Disk) -> Self {
         Self {
             bounds: [start, end].concat(),
@@ -40,7 +41,7 @@ impl Course {
         }
     }
 
-    /// The same through another range.
+    /// The same kind of scan over another range.
     pub(super) fn through(&self, start: &[u8], end: &[u8]) -> Self {
         Self {
             is_reverse: self.is_reverse,
@@ -52,7 +53,7 @@ impl Course {
         self.bounds.split_at(self.start_len)
     }
 
-    /// It begins just before this key, or else behind all.
+    /// The scan starts at the position just before this key. `None`: after the last key.
     pub(super) fn origin(&self) -> Option<&[u8]> {
         let (start, end) = self.range();
         if self.is_reverse {
@@ -62,7 +63,7 @@ impl Course {
         }
     }
 
-    /// Whether it comes to `key` earlier than to the place just before `border`.
+    /// Whether the scan reaches `key` before it reaches the position just before `border`.
     pub(super) fn is_short_of(&self, key: &[u8], border: &[u8]) -> bool {
         (key < border) != self.is_reverse
     }
@@ -77,12 +78,12 @@ impl Course {
     }
 }
 
-/// What a layer has under a key.
+/// What a layer holds for a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Change {
     Put,
     Delete,
-    /// Nothing yet at the moment that is read.
+    /// The key was first written after the batch that is being read.
     Later,
 }
 
@@ -115,7 +116,7 @@ impl Cursor {
         }
     }
 
-    /// Key and value, without a copy.
+    /// Passes the key and value to `take` without copying them.
     pub(super) fn with_row<T>(&self, take: impl FnOnce(&[u8], Option<&[u8]>) -> T) -> T {
         match self {
             Cursor::Memtable(cursor) => cursor.with_value(|value| take(cursor.key(), value)),
@@ -124,12 +125,13 @@ impl Cursor {
     }
 }
 
-/// The newest change of each key of a course. It reads nothing ahead.
+/// Yields the newest change of each key in a range. It does not read ahead.
 pub(super) struct Merge {
-    /// Newest first, each with the change that it is at, or none if it has to step first, and the number of its layer.
+    /// The cursors, newest layer first. Each has its current change (`None` if it must step first) and its layer's
+    /// index.
     cursors: Vec<(Cursor, Option<Change>, usize)>,
     pub(super) course: Course,
-    /// Deletes and hidden rows that it has met.
+    /// The tombstones and shadowed rows passed so far.
     dead: u64,
 }
 
@@ -160,12 +162,13 @@ impl Merge {
         &self.cursors[at].0
     }
 
-    /// Must follow an error.
+    /// Ends the iteration. Must be called after an error.
     pub(super) fn end(&mut self) {
         self.cursors.clear();
     }
 
-    /// Has the cursors of some layers go on just before `border`, unless they are beyond that. They must have stepped.
+    /// Moves the cursors of these layers ahead to the position just before `border`, unless they are past it. They must
+    /// have stepped at least once.
     pub(super) fn leap(&mut self, layers: Range<usize>, border: &[u8]) -> Result<(), EngineError> {
         let rest = match self.course.range() {
             (start, _) if self.course.is_reverse => (start < border).then_some((start, border)),
@@ -188,7 +191,7 @@ impl Merge {
         Ok(())
     }
 
-    /// With the [cursor](Self::cursor) that is at it.
+    /// The next change, with the index of the [cursor](Self::cursor) that is positioned on it.
     pub(super) fn next_change(&mut self) -> Result<Option<(usize, Change)>, EngineError> {
         let (mut first, mut at) = (0, 0);
         while let Some((cursor, change, _)) = self.cursors.get_mut(at) {
@@ -204,7 +207,7 @@ impl Merge {
                 Some(_) if at == 0 => at += 1,
                 Some(_) => {
                     match self.cursors[at].0.key().cmp(self.cursors[first].0.key()) {
-                        // The newer one hides it, now or when its turn comes.
+                        // The cursor of a newer layer is on the same key, and shadows this row.
                         Ordering::Equal => (self.cursors[at].1, self.dead) = (None, self.dead + 1),
                         order if order.is_gt() == self.course.is_reverse => first = at,
                         _ => {}
@@ -222,8 +225,8 @@ impl Merge {
     }
 }
 
-/// What `take` makes of the newest change of each key of `[start, end)`, in which `None` deletes. The memtables come
-/// newest first, and are not written meanwhile.
+/// Maps `take` over the newest change of each key in `[start, end)`; a value of `None` is a tombstone. The memtables
+/// come newest first, and must not be written meanwhile.
 pub(super) fn changes<T, F: FnMut(&[u8], Option<&[u8]>) -> T>(
     memtables: &[Arc<Memtable>],
     start: &[u8],

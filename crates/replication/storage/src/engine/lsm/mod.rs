@@ -1,26 +1,28 @@
-//! The state engine on `lsm-tree`, with a memtable of its own and without a journal, which the Raft log is.
+//! The production state engine: an LSM tree. The `lsm-tree` crate writes and compacts the tables (SSTables); the
+//! memtables, the read path and the block cache are implemented here. There is no write-ahead log, because the Raft log
+//! serves as one.
 //!
 //! ```text
-//! write -> active memtable -> sealed ones -- flush --> first level of tables -- merges --> last level
+//! write -> active memtable -> sealed memtables -- flush --> level 0 -- compactions --> last level
 //! ```
 //!
-//! Reads see all of that as one. A snapshot is a reference to the layers, and the number of a batch in the active
-//! memtable. When there are 16 MiB in memory, when somebody waits for it or when the store is idle, a
-//! thread writes all memtables as one sorted run. A run is there whole or not at all after a crash, so the engine then
-//! holds an exact prefix of its batches.
+//! Reads merge all these layers. A snapshot is a reference to the layers plus a batch number in the active memtable. A
+//! background thread flushes all memtables as one sorted run when they reach 16 MiB, when a caller waits for
+//! durability, or when the store is idle. A run is added atomically, so after a crash the engine holds an exact prefix
+//! of its batches.
 //!
-//! No read waits for a batch, a flush, a merge or a range that is dropped. Writes are slowed as the disk falls behind.
+//! Reads never wait for a batch, a flush, a compaction or a range drop. Writes are throttled as the disk falls behind.
 //!
 //! | modules | subject |
 //! | --- | --- |
 //! | `memtable`, `prepared` | changes in memory |
-//! | `view`, `scan`, `merge`, `keys` | reads over all layers |
-//! | `voids` | where scans have found only deletes |
-//! | `layers`, `throttle`, `locks` | what the threads share |
-//! | `flush`, `compact`, `dropping`, `pace` | what they do, and how fast |
-//! | `tree`, `room`, `growing` | the disk: all calls of `lsm-tree`, free space, writing early |
-//! | `apart` | where large values lie in the tables |
-//! | `open`, `take_over` | the directory, and what can be relied on in it; one of the engine before this |
+//! | `view`, `scan`, `merge`, `keys` | reads across all layers |
+//! | `tombstone_ranges` | skipping long runs of tombstones in scans |
+//! | `layers`, `throttle`, `locks` | state shared by the threads; write stalls |
+//! | `flush`, `compact`, `drop_range`, `pace` | background work and its rate limit |
+//! | `tree`, `space`, `writeback` | the disk: all calls into `lsm-tree`, free space, early writeback |
+//! | `large_values` | value separation |
+//! | `open`, `fjall_upgrade` | opening the directory; upgrading one that fjall wrote |
 
 mod apart;
 mod compact;
@@ -67,31 +69,32 @@ use super::{
 };
 use crate::disk::Shrinker;
 
-/// Memtables in memory, in sizes of one, from which on the engine is behind.
+/// The engine is behind when the unflushed data reaches this many times the memtable size.
 const BEHIND_FROM: usize = 3;
-/// The nice value of merges: a ninth of a normal thread's share of the processor.
+/// The nice value of the compaction thread: a ninth of a normal thread's CPU share.
 const COMPACT_NICE: i32 = 10;
-/// The nice value of flushes, which loads wait for: a third of a normal thread's share.
+/// The nice value of the flush thread, which bulk loads wait for: a third of a normal thread's CPU share.
 const FLUSH_NICE: i32 = 5;
 
-/// Memory and files of an [`LsmEngine`].
+/// Memory and file limits of an [`LsmEngine`].
 #[derive(Clone, Debug)]
 pub struct LsmOptions {
-    /// Blocks of tables kept in memory: filters and indexes, up to three quarters of it, and the data that is read.
+    /// The size of the block cache. Filters and indexes may take up to three quarters of it.
     pub cache_bytes: u64,
-    /// Changes that are gathered in memory before they become a table. Writes stop at 32 times as many, besides the
-    /// largest prepared batch.
+    /// The amount of unflushed data that triggers a flush. Writes stop at 32 times this, not counting the largest
+    /// prepared batch.
     pub memtable_bytes: usize,
-    /// Whether writes sleep while the disk is behind. If not, the writer heeds [`Engine::is_congested`].
+    /// Whether a write stall blocks the writer. If false, the writer must poll [`Engine::is_congested`] and pause
+    /// itself.
     pub do_writes_wait: bool,
-    /// Changes that stay in memory for reads of single keys after they have become a table.
+    /// How much of the flushed memtables stays in memory as a cache for point reads.
     pub recent_bytes: usize,
-    /// What a merge puts into one table.
+    /// The target size of the tables that a compaction writes.
     pub table_bytes: u64,
-    /// Table files kept open. The descriptors are shared with the sockets of clients and peers.
+    /// The limit on open table files, which compete with the sockets of clients and peers for descriptors.
     pub open_files: usize,
-    /// Each of the engine's threads calls this about once a second between its tasks, so that the allocator can give
-    /// back what the thread has freed.
+    /// Called by each background thread about once a second between tasks, so that the allocator can release the memory
+    /// that the thread has freed.
     pub tidy: fn(),
 }
 
@@ -112,7 +115,7 @@ impl Default for LsmOptions {
 }
 
 impl LsmOptions {
-    /// More than a memtable of the default size holds.
+    /// More keys than a memtable of the default size holds.
     const MEMTABLE_KEYS: usize = 1 << 18;
 
     fn new_memtable(&self) -> Arc<Memtable> {
@@ -121,7 +124,8 @@ impl LsmOptions {
         ))
     }
 
-    /// Divides `bytes` between recent changes and blocks. Each memtable costs every read a look, so their share is bounded.
+    /// Divides a cache of `bytes` between flushed memtables and blocks. Every read must check each memtable, so their
+    /// share is capped.
     #[must_use]
     pub fn caching(bytes: u64) -> Self {
         let default = Self::default();
@@ -134,7 +138,7 @@ impl LsmOptions {
     }
 }
 
-/// What an [`LsmEngine`] holds, and what it has done since it was opened.
+/// Sizes and counters of an [`LsmEngine`]. The counters start when it is opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct EngineFigures {
     /// [`LsmOptions::cache_bytes`].
@@ -147,9 +151,9 @@ pub struct EngineFigures {
     pub cache_hits: u64,
     /// Blocks of any kind that were read from files.
     pub cache_misses: u64,
-    /// Reads that were postponed for a block.
+    /// Reads that were postponed because a block was not in memory.
     pub cold_reads: u64,
-    /// Deletes that were passed over by scans that met mostly those.
+    /// Tombstones skipped by scans that met more tombstones than values.
     pub skipped_deletes: u64,
     /// Memtables that are not flushed yet.
     pub unflushed_bytes: u64,
@@ -159,11 +163,11 @@ pub struct EngineFigures {
     pub is_congested: bool,
 }
 
-/// An [`Engine`] in a directory. See the module. Clones are handles of the same engine, for other threads.
+/// An [`Engine`] that stores an LSM tree in a directory. Clones are handles to the same engine, for other threads.
 pub struct LsmEngine {
     shared: Arc<Shared>,
     threads: Arc<Threads>,
-    /// The number of this handle.
+    /// Selects the reader slot that this handle uses.
     handle: usize,
 }
 
@@ -190,20 +194,20 @@ impl Drop for Threads {
         self.shared.room.close();
         self.shared.fail("the engine is closed".into());
         for thread in self.running.drain(..) {
-            // A panic there was reported to whoever wrote.
+            // A panic of the thread has already failed the engine, so writers have seen it.
             let _ = thread.join();
         }
     }
 }
 
 impl LsmEngine {
-    /// Opens the engine in `path`, or creates it if `path` does not exist or is an empty directory. A directory of
-    /// fjall, the engine of version 0.1, is taken over, for good. All that the engine holds then is durable.
+    /// Opens the engine in `path`, or creates it if `path` is missing or empty. A directory written by fjall, the
+    /// engine of version 0.1, is upgraded irreversibly. On return, everything that the engine holds is durable.
     ///
     /// # Errors
     ///
-    /// The directory is in use, also by a snapshot or a handle of an engine that is gone, holds something else, or is
-    /// damaged; or the disk fails.
+    /// If the directory is in use (a leftover snapshot or handle counts), holds other files or is corrupt, or if the
+    /// disk fails.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, EngineError> {
         Self::open_with(path, LsmOptions::default())
     }
@@ -240,7 +244,7 @@ impl From<Threads> for LsmEngine {
 }
 
 impl Threads {
-    /// Opens the directory.
+    /// Opens the directory, without starting the flush and compaction threads.
     fn none(path: &Path, options: LsmOptions) -> Result<Self, EngineError> {
         let room = Arc::new(Room::new(path.to_path_buf()));
         let tree = open::open(path, &options, &room)?;
@@ -252,14 +256,14 @@ impl Threads {
         })
     }
 
-    /// Starts a thread that runs until the engine is closed, and fails the engine if it ends before.
+    /// Starts a background thread. If it ends before the engine is closed, the engine fails.
     fn begin(
         &mut self,
         name: &str,
         nice: i32,
         run: fn(&Shared) -> Result<(), EngineError>,
     ) -> Result<(), EngineError> {
-        /// Also after a panic.
+        /// Fails the engine when the thread ends, even by a panic.
         struct Alarm(Arc<Shared>);
 
         impl Drop for Alarm {
@@ -270,7 +274,8 @@ impl Threads {
 
         let alarm = Alarm(Arc::clone(&self.shared));
         let thread = std::thread::Builder::new().name(name.into()).spawn(move || {
-            // On other systems it would apply to the whole process. If it fails, other threads only wait longer.
+            // Only on Linux does `nice` apply to a single thread. A failure is harmless: other threads just wait
+            // longer.
             if cfg!(target_os = "linux") {
                 let _ = rustix::process::nice(nice);
             }
@@ -419,7 +424,7 @@ impl Engine for LsmEngine {
     fn needed_bytes(&self) -> u64 {
         let layers = &self.shared.current(self.handle).stack;
         let below: u64 = layers.tables.levels[1..].iter().map(|level| level.bytes).sum();
-        // A merge writes its tables before it gives up the old ones, and takes all of the first level.
+        // A compaction writes its output before it deletes its input, which includes all of level 0.
         let merge = layers.tables.levels[0].bytes + below.min(compact::MERGED_MAX);
         layers.unflushed_bytes() as u64 + merge + self.shared.room.reserved()
     }
@@ -429,7 +434,7 @@ impl Engine for LsmEngine {
     }
 }
 
-/// Has the memtables flushed, and waits for that.
+/// Makes writes durable by requesting a flush and waiting for it.
 struct LsmDurability(Arc<Shared>);
 
 impl Durability for LsmDurability {

@@ -1,17 +1,18 @@
-//! Opens the engine's directory, or makes it.
+//! Opens or creates the engine's directory.
 //!
 //! ```text
 //! lock                  locked while the engine is open
-//! tree/current          which list of tables counts: its number u64le | its checksum u128le, XXH3 | 0
-//! tree/v<number>        a list of tables
+//! tree/current          names the current manifest: its number u64le | its checksum u128le, XXH3 | 0
+//! tree/v<number>        a manifest: the list of tables of one version
 //! tree/tables/<number>  a table
-//! tree.new/             a tree that is being made
+//! tree.new/             a tree that is being created
 //! ```
 //!
-//! What can be read back is not necessarily on the device: the last process may have died before it had synced a new
-//! `current`, or its sync may have failed, after which Linux takes the file for written. Tables and lists are synced
-//! before `current` names them. So only `current` is in doubt, and each start writes the list under a new number and
-//! `current` anew, and syncs both, before it deletes a file or vouches for anything (rules P1 and P2).
+//! Data that can be read back is not necessarily on the device. The last process may have died before it synced a new
+//! `current`, or the sync may have failed, after which Linux treats the pages as clean. Tables and manifests are synced
+//! before `current` refers to them, so only `current` is in doubt. Every start therefore rewrites the manifest under a
+//! new number, rewrites `current`, and syncs both, before it deletes a file or reports anything as durable (rules P1
+//! and P2).
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
@@ -28,7 +29,7 @@ const LOCK: &str = "lock";
 const TREE: &str = "tree";
 const NEW_TREE: &str = "tree.new";
 const CURRENT: &str = "current";
-/// The number, and what follows it.
+/// The size of `current`: number, checksum and a zero byte.
 const CURRENT_BYTES: usize = 8 + 16 + 1;
 
 pub(super) fn open(path: &Path, options: &LsmOptions, room: &Arc<Room>) -> Result<Tree, EngineError> {
@@ -44,7 +45,7 @@ pub(super) fn open(path: &Path, options: &LsmOptions, room: &Arc<Room>) -> Resul
             take_over::replay(path, &open_tree(&old)?)?;
             old
         } else {
-            // Made beside its place, so that a crash leaves nothing that looks like a tree and is none.
+            // Created under another name and then renamed, so that a crash leaves no half-made tree.
             let new = path.join(NEW_TREE);
             remove_folder(&new).map_err(io)?;
             open_tree(&new)?;
@@ -93,7 +94,7 @@ fn lock(path: &Path) -> io::Result<File> {
     }
 }
 
-/// Writes the list of tables that counts under a new number, and `current` after it.
+/// Rewrites the current manifest under a new number, and then `current`.
 fn renew_list(tree: &Path) -> io::Result<()> {
     let damaged = |what: &str| io::Error::new(io::ErrorKind::InvalidData, format!("damaged: {what}"));
     let current = fs::read(tree.join(CURRENT))?;

@@ -1,7 +1,8 @@
-//! How fast flushes and merges work: no faster than the writes need, so that they leave processor and disk to those.
+//! Rate limiting for flushes and compactions. They run no faster than the write load requires, which leaves CPU and
+//! disk to client writes.
 //!
-//! A low priority is not enough. A thread that wakes up still waits until the merge has had its slice, up to 4 ms, a write
-//! wakes about ten threads in a row, and the disk knows no priorities.
+//! A low thread priority is not enough: a thread that wakes up still waits up to 4 ms for the compaction's time slice
+//! to end, one write wakes about ten threads in sequence, and the disk has no priorities.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -9,40 +10,40 @@ use std::time::Duration;
 
 use super::room::Room;
 
-/// Flushes and merges give way after so many bytes.
+/// Flushes and compactions pause after every this many bytes.
 pub(super) const STRETCH_BYTES: usize = 32 << 10;
-/// Rests that follow a write. A store without writes works at full speed, but one whose writes are held up on their way
-/// must not: that would hold them up for longer.
+/// How many pauses follow the last write. An idle store works at full speed, but one whose writes are merely delayed
+/// must not, because that would delay them further.
 pub(super) const RESTS_AFTER_WRITE: u64 = 256;
 
-/// What writes tell the thread that flushes, or the one that merges.
+/// The rate limiter of the flush thread or the compaction thread. Writers update it.
 #[derive(Debug)]
 pub(super) struct Pace {
-    /// The backlog from which on there are no rests. Writes are slowed only well beyond that.
+    /// The backlog at which the thread stops sleeping. Writes are throttled only well beyond that.
     restless_from: usize,
-    /// What each one less adds to a rest.
+    /// Each unit of backlog below that limit adds this much to a sleep.
     step_us: u64,
     rest_us: AtomicU64,
     rests_left: AtomicU64,
     are_writes_slowed: AtomicBool,
 }
 
-/// What a thread does between two stretches.
+/// What a background thread does after each `STRETCH_BYTES`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Break {
     None,
-    /// It offers its core to others.
+    /// Yield the CPU.
     Yield,
     Rest(Duration),
 }
 
 impl Pace {
-    /// The backlog is the runs in the first level. With four, a merge gets through 70 MB a second at most.
+    /// The backlog is the number of runs in level 0. With four, a compaction processes at most 70 MB/s.
     pub(super) fn of_merges() -> Self {
         Self::new(12, 60)
     }
 
-    /// The backlog is the full memtables. With one, a flush gets through 80 MB a second at most.
+    /// The backlog is the number of full memtables. With one, a flush writes at most 80 MB/s.
     pub(super) fn of_flushes() -> Self {
         Self::new(3, 200)
     }
@@ -57,7 +58,7 @@ impl Pace {
         }
     }
 
-    /// Notes a write that found this backlog.
+    /// Records a write, and the backlog at that time.
     pub(super) fn written(&self, backlog: usize, is_slowed: bool) {
         let rest_us = self.restless_from.saturating_sub(backlog) as u64 * self.step_us;
         self.rest_us.store(rest_us, Relaxed);
@@ -65,7 +66,7 @@ impl Pace {
         self.are_writes_slowed.store(is_slowed, Relaxed);
     }
 
-    /// There is none while writes wait for the thread, or for the space that it frees.
+    /// The next pause. There is none while writes are waiting for this thread or for the space that it frees.
     pub(super) fn next_break(&self, is_short_of_space: bool) -> Break {
         let taken = self
             .rests_left
@@ -77,7 +78,7 @@ impl Pace {
         }
     }
 
-    /// Takes the next break if a stretch ends in these bytes.
+    /// Pauses if this range of processed bytes crosses a multiple of `STRETCH_BYTES`.
     pub(super) fn give_way(&self, bytes: Range<usize>, room: &Room) {
         if bytes.start / STRETCH_BYTES == bytes.end / STRETCH_BYTES {
             return;

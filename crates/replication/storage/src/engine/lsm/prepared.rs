@@ -1,4 +1,5 @@
-//! A batch that is made into a memtable beforehand, if it is large.
+//! Prepared batches. Inserting a huge batch into the active memtable would block the writer for long, so a background
+//! thread builds a separate memtable from it, which the engine then links in as a whole.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,7 +11,8 @@ use super::memtable::Memtable;
 use super::merge::changes;
 use crate::engine::{EngineError, WriteBatch};
 
-/// Copying so much takes about half a millisecond, which is better than one more memtable for reads to look at.
+/// Batches up to this size are written normally. That takes about half a millisecond, which is better than one more
+/// memtable for reads to check.
 const SMALL_CHANGES_MAX: usize = 1024;
 const SMALL_BYTES_MAX: usize = 1 << 20;
 
@@ -23,22 +25,22 @@ pub(super) enum Prepared {
 }
 
 impl PreparedBatch {
-    /// Does all the work that grows with the batch, on any thread.
+    /// Does all the work that is proportional to the batch's size. Can run on any thread.
     ///
     /// # Errors
     ///
-    /// A key is outside of the contract.
+    /// If a key is empty, too long or reserved.
     pub fn new(batch: WriteBatch) -> Result<Self, EngineError> {
         if batch.checked_bytes()? <= SMALL_BYTES_MAX && batch.changes.len() <= SMALL_CHANGES_MAX {
             return Ok(Self(Prepared::Small(batch)));
         }
-        // It will take the batches that follow, too.
+        // This becomes the active memtable, so size it for later batches too.
         let memtable = Memtable::for_keys(batch.changes.len().max(LsmOptions::MEMTABLE_KEYS));
         memtable.write(batch.rows());
         Ok(Self(Prepared::Large(Arc::new(memtable))))
     }
 
-    /// Its changes, and then those of `rest`.
+    /// An ordinary batch with these changes, followed by the changes of `rest`.
     pub(crate) fn followed_by(self, rest: WriteBatch) -> WriteBatch {
         let copy = Bytes::copy_from_slice;
         let mut changes = match self.0 {

@@ -1,28 +1,28 @@
-//! How much room the disk has, and who may take it.
+//! Accounting of free disk space. Flushes take priority over compactions, which must leave a reserve.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::disk;
 
-/// Stays free for the lists of tables, which are written whenever a table comes or goes.
+/// Always kept free for manifests, which are written whenever a table is added or removed.
 const KEPT_FREE: u64 = 8 << 20;
-/// Merges leave this to flushes and to the Raft log, which must go on.
+/// Compactions leave this much free for flushes and the Raft log, which must not stop.
 const MERGES_LEAVE: u64 = 64 << 20;
 
-/// Shared by all that write.
+/// Free space and related flags, shared by the engine's threads.
 #[derive(Debug)]
 pub(super) struct Room {
     path: PathBuf,
-    /// What others will soon write to the disk.
+    /// Bytes that others will soon write to the disk.
     reserved: AtomicU64,
-    /// The last flush failed for lack of room. The disk may say something else: a quota may be used up.
+    /// The last flush failed for lack of space. The disk may still report free space, if a quota is exhausted.
     is_used_up: AtomicBool,
-    /// The store takes only what frees space.
+    /// The store is short of space, and accepts only writes that free some.
     is_short: AtomicBool,
     is_merging: AtomicBool,
     is_closing: AtomicBool,
-    /// All that the directory may take, for tests; 0 for no limit.
+    /// A limit on the directory's size, for tests; 0 for none.
     #[cfg(test)]
     pub(super) capacity: AtomicU64,
 }
@@ -41,7 +41,7 @@ impl Room {
         }
     }
 
-    /// Bytes that are left to the engine, as far as is known.
+    /// The bytes that the engine can still write, if known.
     pub(super) fn available(&self) -> Option<u64> {
         if self.is_used_up.load(Ordering::Relaxed) {
             return Some(0);
@@ -49,7 +49,7 @@ impl Room {
         self.free()
     }
 
-    /// Bytes that the disk has left; none if it does not say.
+    /// The disk's free bytes, if the file system reports them.
     fn free(&self) -> Option<u64> {
         #[cfg(test)]
         if let capacity @ 1.. = self.capacity.load(Ordering::Relaxed) {
@@ -59,13 +59,13 @@ impl Room {
         disk::available(&stat).ok()
     }
 
-    /// Whether so many bytes can be written.
+    /// Whether this many bytes can be written.
     pub(super) fn has(&self, bytes: u64) -> bool {
         let needed = bytes.saturating_add(KEPT_FREE);
         self.free().is_none_or(|free| free >= needed)
     }
 
-    /// The same for a merge, which can wait.
+    /// Whether a compaction may write this many bytes without using the reserves.
     pub(super) fn has_for_merge(&self, bytes: u64) -> bool {
         let others = MERGES_LEAVE.saturating_add(self.reserved());
         self.free()
@@ -92,7 +92,7 @@ impl Room {
         self.is_short.load(Ordering::Relaxed)
     }
 
-    /// To be held by the thread that merges while it does.
+    /// Marks a compaction as running until the guard is dropped.
     pub(super) fn merging(&self) -> Merging<'_> {
         self.is_merging.store(true, Ordering::Relaxed);
         Merging(self)
@@ -102,7 +102,7 @@ impl Room {
         self.is_merging.load(Ordering::Relaxed)
     }
 
-    /// Merges end, and nobody waits for room any more.
+    /// Aborts compactions and ends all waiting for space.
     pub(super) fn close(&self) {
         self.is_closing.store(true, Ordering::Release);
     }
@@ -124,7 +124,7 @@ impl Drop for Merging<'_> {
 mod tests {
     use std::path::Path;
 
-    /// Of all files below a directory. One that goes meanwhile is passed over.
+    /// The total size of all files under a directory. Files that are deleted meanwhile are skipped.
     pub(super) fn bytes_in(path: &Path) -> u64 {
         let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
         let bytes = entries.map(|entry| match entry.metadata() {

@@ -1,4 +1,5 @@
-//! A scan of a snapshot, which finds and uses [voids](super::voids).
+//! A range scan of a snapshot. It records long runs of tombstones as [tombstone ranges](super::tombstone_ranges), and
+//! skips the ranges that are already known.
 
 use std::sync::Arc;
 
@@ -11,11 +12,11 @@ use super::view::LsmSnapshot;
 use super::voids::{DELETES_MIN, Void, behind};
 use crate::engine::{EngineError, Pair};
 
-/// So many deletes cost a scan no more than finding its start.
+/// Skipping this many tombstones costs no more than the initial seek.
 const DELETES_FREE: u64 = 64;
-/// After each so many deletes in a row it looks for a void. Most scans never do.
+/// A scan looks for a known range after every this many consecutive tombstones. Most scans never do.
 const LOOKS_EVERY: u64 = DELETES_MIN / 2;
-/// A long void is noted in parts, because a flush hands down only what is known by then.
+/// A long range is recorded in parts of this many tombstones, because a flush only passes on the ranges known by then.
 const NOTES_EVERY: u64 = 1 << 16;
 
 pub(super) struct Scan {
@@ -55,7 +56,7 @@ impl Scan {
         Ok(Some((Bytes::copy_from_slice(key), value)))
     }
 
-    /// Goes on from a delete to the next put.
+    /// Advances from a tombstone to the next value.
     fn pass_deletes(&mut self) -> Result<Option<(usize, Change)>, EngineError> {
         let (mut passed, mut first, mut last) = (0, Vec::new(), Vec::new());
         let found = loop {
@@ -102,7 +103,7 @@ impl Scan {
         });
     }
 
-    /// Uses the voids that the layers have at the key that was just passed.
+    /// Skips ahead over the tombstone ranges, of any layer, that cover the key just passed.
     fn leap_from(&mut self, key: &[u8]) -> Result<(), EngineError> {
         let is_reverse = self.merge.course.is_reverse;
         let far_end = |void: &Void| {

@@ -1,4 +1,4 @@
-//! Takes over a directory of fjall 3, which this engine stood on before.
+//! Upgrades a directory written by fjall 3, the state engine of version 0.1.
 //!
 //! ```text
 //! version, lock    fjall's own
@@ -7,14 +7,15 @@
 //! <number>.jnl     journals: what the tree may not have yet
 //! ```
 //!
-//! So nothing is copied. The journals are read into a memtable, which is added to the tree as one run; the tree's folder is
-//! moved to its new place; and then the rest is deleted. After a crash each step can be repeated: until the folder is
-//! moved, nothing is written but what the journals say, and they say the same again.
+//! No table is copied. The journals are read into a memtable, which is added to the tree as one run. Then the tree's
+//! folder is moved to its new place, and the rest is deleted. Every step can be repeated after a crash, because
+//! replaying the journals is idempotent.
 //!
-//! A journal is a list of batches, integers little-endian. A batch is `1, count u32, seqno u64`, so many items, and `3,
-//! checksum u64, "FJL\x03"`. An item is `2, type u8, compression u8, keyspace u64, key length u16, value length u32, stored
-//! length u32, key, value`. The checksum is XXH3-64 of the items. Each journal but the newest was synced before the next
-//! began. The newest may be torn, and ends before the first batch that is not sound: the Raft log has what follows.
+//! A journal is a sequence of batches, with little-endian integers. A batch is `1, count u32, seqno u64`, then `count`
+//! items, then `3, checksum u64, "FJL\x03"`. An item is `2, type u8, compression u8, keyspace u64, key length u16,
+//! value length u32, stored length u32, key, value`. The checksum is XXH3-64 of the items. Each journal but the newest
+//! was synced before the next began. The newest may be torn, and is read up to the first invalid batch; the Raft log
+//! has what follows.
 
 use std::fs;
 use std::io;
@@ -76,7 +77,8 @@ pub(super) fn replay(path: &Path, tree: &Tree) -> Result<(), EngineError> {
     }
 }
 
-/// Deletes what fjall has left beside the new tree. That may have been moved by a process that died before it was durable.
+/// Deletes fjall's remaining files. It first syncs the tree's move, which a process that crashed may have left
+/// unsynced.
 pub(super) fn remove_rest(path: &Path) -> io::Result<()> {
     let journals = journals(path)?;
     if journals.is_empty() && !path.join(KEYSPACES).try_exists()? {
@@ -90,12 +92,12 @@ pub(super) fn remove_rest(path: &Path) -> io::Result<()> {
             _ => {}
         }
     }
-    // The last to go, as it says that there may be something left.
+    // Removed last, because its presence signals that the cleanup is incomplete.
     remove_folder(&path.join(KEYSPACES))?;
     sync_folder(path)
 }
 
-/// Oldest first.
+/// The journal files with their numbers, oldest first.
 fn journals(path: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut journals = Vec::new();
     for entry in fs::read_dir(path)? {
@@ -111,7 +113,8 @@ fn journals(path: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 
 type Change<'a> = (&'a [u8], Option<&'a [u8]>);
 
-/// The first batch, if it is sound: its number, its changes of the state, and what follows it.
+/// Parses the first batch, if it is valid. Returns its sequence number, its changes to the state, and the remaining
+/// bytes.
 fn batch(bytes: &[u8]) -> Option<(u64, Vec<Change<'_>>, &[u8])> {
     let mut rest = bytes;
     if take(&mut rest, 1)? != [1] {

@@ -1,4 +1,5 @@
-//! What the suite cannot see from outside: who waits for whom, and what a disk without room does.
+//! White-box tests of what the conformance suite cannot see: which thread waits for which, and the behaviour on a full
+//! disk.
 
 mod reads;
 mod voids;
@@ -79,7 +80,7 @@ fn files(path: &Path) -> usize {
     fs::read_dir(path.join("tree/tables")).unwrap().count()
 }
 
-/// The tree's crate hides most of what this stands on.
+/// Checks undocumented behaviour of `lsm-tree` that the engine relies on.
 #[test]
 fn a_snapshot_outlives_merges_and_dropped_ranges_and_then_their_files_go() {
     let scratch = Scratch::new("outlives");
@@ -117,7 +118,7 @@ fn a_snapshot_outlives_merges_and_dropped_ranges_and_then_their_files_go() {
     wait_until("files", || files(&scratch.0) == count);
 }
 
-/// The tree holds its lock while it syncs a list of tables.
+/// The tree holds its lock while it syncs a manifest.
 #[test]
 fn nobody_waits_while_a_list_of_tables_is_written() {
     let scratch = Scratch::new("waits");
@@ -181,8 +182,8 @@ fn a_flush_that_fails_ends_in_an_error() {
     assert_eq!(engine.get(&key(0)).unwrap(), Some(value(0)), "it can be read");
 }
 
-/// Loads are put off first, then writes wait; and when there is no room for long, or the engine is closed, nobody waits
-/// any more.
+/// Bulk loads are paused first, then writes wait. All waiting ends if the disk stays full for long or the engine is
+/// closed.
 #[test]
 fn a_disk_without_room_holds_writes_back_and_then_counts_as_failed() {
     let scratch = Scratch::new("no-room");
@@ -213,7 +214,7 @@ fn a_disk_without_room_holds_writes_back_and_then_counts_as_failed() {
     }
 }
 
-/// The disk has too little left to write everything anew at once.
+/// The disk has too little space for a full compaction.
 #[test]
 fn a_full_disk_takes_deletes_and_gives_space_back() {
     let scratch = Scratch::new("full");
@@ -239,7 +240,7 @@ fn a_full_disk_takes_deletes_and_gives_space_back() {
     engine.durability().make_durable().unwrap();
 }
 
-/// As is done where too much lives for everything to be written anew.
+/// The stepwise compaction that is used when there is too much live data for a full one.
 #[test]
 fn deleted_data_goes_step_by_step() {
     let scratch = Scratch::new("steps");
@@ -294,7 +295,8 @@ fn tables_move_into_a_level_that_a_dropped_range_has_emptied() {
     );
 }
 
-/// By their number most keys live, and the tree merges no table of deletes that begins before all others.
+/// Counted by keys, most data is live, and the tree does not compact a table of tombstones that begins before all
+/// others.
 #[test]
 fn a_few_deletes_of_large_values_give_their_space_back() {
     let scratch = Scratch::new("wide");
@@ -320,7 +322,7 @@ fn a_few_deletes_of_large_values_give_their_space_back() {
     assert_eq!(engine.scan(b"", b"").count(), 4_000);
 }
 
-/// One delete among thousands of keys seemed to hide too little, and 64 MiB stayed on an emptied store.
+/// A single tombstone among thousands of keys may hide 64 MiB, which must be reclaimed too.
 #[test]
 fn a_single_delete_of_a_very_large_value_gives_its_space_back() {
     let scratch = Scratch::new("single");
@@ -342,7 +344,7 @@ fn a_single_delete_of_a_very_large_value_gives_its_space_back() {
     assert_eq!(engine.scan(b"", b"").count(), 4_999);
 }
 
-/// The store takes turns between the ranges of a shard.
+/// The store alternates between the ranges of a shard.
 #[test]
 fn several_ranges_are_dropped_at_once_and_share_a_run() {
     let scratch = Scratch::new("several");
@@ -362,7 +364,7 @@ fn several_ranges_are_dropped_at_once_and_share_a_run() {
     assert_eq!(files(&scratch.0), 2);
 }
 
-/// By their number most keys are dead. Rewriting the large values again and again kept a node from merging anything else.
+/// Counted by keys, most data is dead. Rewriting the large values again and again would starve all other compactions.
 #[test]
 fn many_deletes_of_small_values_do_not_have_large_ones_rewritten() {
     let scratch = Scratch::new("vain");
@@ -377,7 +379,7 @@ fn many_deletes_of_small_values_do_not_have_large_ones_rewritten() {
     );
 }
 
-/// Any key above the last level may hide an older one. After a large load, all was merged to find that none did.
+/// Any key above the last level may shadow an older one. A large load of new keys must not trigger a full compaction.
 #[test]
 fn new_keys_are_not_merged_for_their_space_but_new_values_are() {
     let scratch = Scratch::new("loaded");
@@ -408,7 +410,7 @@ fn a_sample_tells_what_is_alive_although_values_differ_in_size() {
             shared.tree.merge_all(MIB).unwrap();
             shared.publish(None).unwrap();
         };
-        // The first round ends in the last level, whose indexes have parts. Then more is deleted with each seed.
+        // The first round ends in the last level, whose indexes are partitioned. Then each seed deletes more.
         for round in 0..2 {
             for _ in 0..20_000 {
                 let len = if dice.below(400) == 0 {
@@ -437,7 +439,7 @@ fn a_sample_tells_what_is_alive_although_values_differ_in_size() {
     }
 }
 
-/// The thread that writes must not stand still until a long merge has ended.
+/// The writer must not be blocked until a long compaction ends.
 #[test]
 fn writes_are_slowed_and_flushes_go_on_while_merges_are_behind() {
     let scratch = Scratch::new("slowed");
@@ -529,7 +531,7 @@ fn a_scan_keeps_its_files_through_a_merge() {
     assert_eq!(read.strong_count(), 0);
 }
 
-/// A value that lies apart from its key.
+/// A value large enough to be separated from its key.
 fn large(n: u64) -> Bytes {
     value(n).repeat(9).into()
 }
@@ -570,7 +572,7 @@ fn the_cache_keeps_nothing_of_tables_that_are_gone() {
     }
     engine.durability().make_durable().unwrap();
     let shared = Arc::clone(&engine.shared);
-    // First tables of flushes, then those of the last level, whose index and filter have parts.
+    // First with flushed tables, then with those of the last level, whose index and filter are partitioned.
     for _ in 0..2 {
         assert!((0..300).all(|n| engine.get(&key(n)).unwrap() == Some(value(n))));
         assert!(engine.figures().cache_data_bytes > 2 * MIB);
@@ -583,7 +585,7 @@ fn the_cache_keeps_nothing_of_tables_that_are_gone() {
 
 #[test]
 fn large_values_come_and_go_like_others_and_leave_nothing() {
-    // On both sides of the engine's own keys, and too long to lie among them.
+    // Keys on both sides of the internal range, and keys too long for value separation.
     let mut keys: Vec<Bytes> = [&b"\0\0"[..], b"\0\xfd", b"\0\xff", b"\xff"]
         .map(Bytes::from_static)
         .into();

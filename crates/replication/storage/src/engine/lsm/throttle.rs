@@ -1,12 +1,13 @@
-//! Slows writers that must not sleep. They run up a debt of time instead, and pause by themselves while it is high.
+//! Write throttling for writers that must not sleep, such as the reactor. Each delay is added to a debt of time
+//! instead, and the writer holds back its writes while the debt is high.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// The debt from which on writers pause. They may look again only a tick later, and should still owe something then.
+/// The debt at which writers pause. They may check again only a tick later, and should still have some debt then.
 const CREDIT_US: u64 = 100_000;
 
-/// Changed under the lock of the layers, and read without it.
+/// Updated under the lock of the layers, and read without it.
 pub(super) struct Throttle {
     began: Instant,
     /// When the debt will be paid; 0 without one.
@@ -34,7 +35,7 @@ impl Throttle {
         self.paid_at_us.store(0, Relaxed);
     }
 
-    /// Whether writers pause whatever they owe.
+    /// Sets whether writers must pause regardless of their debt.
     pub(super) fn set_stopped(&self, is_stopped: bool) {
         self.is_stopped.store(is_stopped, Relaxed);
     }

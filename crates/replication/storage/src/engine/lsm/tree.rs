@@ -1,11 +1,12 @@
-//! The tables on the disk: all that this engine asks of `lsm-tree`.
+//! The on-disk tables (SSTables): the adapter to the `lsm-tree` crate.
 //!
-//! Much of it is public there but hidden from the documentation, and may change with any release. So the crate is pinned to
-//! an exact version, and only this module knows its calls. `tests` below hold what is relied on.
+//! Much of the API used here is public but undocumented, and may change with any release. So the crate is pinned to an
+//! exact version, and only this module calls it. The engine's tests check the behaviour that it relies on.
 //!
-//! The tree writes and merges tables, and decodes their blocks. Its own reads are not used: they cannot stop short of the
-//! disk, hide the deletes that they pass over, and wait for a lock that is held while a list of tables is synced.
-//! [`Tables`] holds a version of the tables instead: `run`s of `reader`s, whose `blocks` come from the `cache` or the `file`.
+//! The crate writes and compacts tables, and decodes their blocks. Its read path is not used: it cannot avoid disk I/O,
+//! hides the tombstones that it skips, and waits for a lock that is held while a manifest is synced. Instead,
+//! [`Tables`] holds one version of the tables as sorted `run`s of `reader`s, whose `blocks` come from the `cache` or
+//! the `file`.
 
 mod blocks;
 mod cache;
@@ -51,41 +52,42 @@ use crate::engine::{Bounds, EngineError};
 
 /// The folder of the tables; each file's name is the table's number.
 const TABLES: &str = "tables";
-/// Bytes between two looks at the disk.
+/// Flushes and compactions check the free disk space after every this many bytes.
 const LOOKED_AFTER_BYTES: usize = 256 << 10;
 const SMALL_CACHE_BYTES: u64 = 1 << 30;
 
-/// A version of the tables. Their files stay as long as this does; whoever drops the last reference deletes those that
+/// An immutable version of the tables, which keeps its files alive. Dropping the last reference deletes the files that
 /// newer versions do not have.
 pub(super) struct Tables {
     /// Newest first.
     runs: Vec<Arc<Run>>,
     pub(super) levels: Vec<Level>,
     skipped: Arc<AtomicU64>,
-    /// The directory belongs to this process as long as anybody reads in it.
+    /// Keeps the directory locked while anybody reads from it.
     _lock: Arc<File>,
 }
 
-/// What is in a level.
+/// Statistics of one level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Level {
-    /// Sets of tables that do not overlap.
+    /// Sorted runs: sets of tables that do not overlap.
     pub(super) runs: usize,
     pub(super) tables: usize,
     pub(super) bytes: u64,
     pub(super) items: u64,
-    /// Those of them that are deletes.
+    /// How many of the items are tombstones.
     pub(super) tombstones: u64,
 }
 
 impl Tables {
-    /// What is stored under a key. That may be the marker of a large value.
+    /// The row stored under a key, which may be the marker of a separated value.
     pub(super) fn row(&self, key: &[u8], disk: Disk) -> Result<Option<Bytes>, EngineError> {
         let hash = rows::hash(key);
         let copy = |value: Option<&[u8]>| value.map(Bytes::copy_from_slice);
         for (nth, run) in self.runs.iter().enumerate() {
             let Some(table) = run.table_of(key) else { continue };
-            // Most keys that get so far are there, and a filter's "yes" misses the processor's cache six times.
+            // In the last run, try the cached block before the Bloom filter: most keys that get here exist, and a
+            // positive filter lookup costs six CPU cache misses.
             if nth + 1 == self.runs.len()
                 && let Some(found) = table.get_cached(key, hash, copy)
             {
@@ -98,14 +100,14 @@ impl Tables {
         Ok(None)
     }
 
-    /// One for each run, newest first.
+    /// A cursor for each run, newest first.
     pub(super) fn cursors(&self) -> impl Iterator<Item = Cursor> {
         self.runs
             .iter()
             .map(|run| Cursor::Run(RunCursor::new(Arc::clone(run))))
     }
 
-    /// The keys of `[start, end)`, with the engine's own.
+    /// The live keys of `[start, end)`, including the engine's internal ones.
     pub(super) fn keys(&self, start: &[u8], end: &[u8]) -> impl Iterator<Item = Result<Bytes, EngineError>> {
         let mut merge = Merge::new(self.cursors(), Course::up(start, end, Disk::Wait));
         std::iter::from_fn(move || {
@@ -118,22 +120,22 @@ impl Tables {
         })
     }
 
-    /// A scan has spent most of its time on so many deletes.
+    /// Records that a scan spent most of its time skipping this many tombstones.
     pub(super) fn note_skipped(&self, deletes: u64) {
         self.skipped.fetch_add(deletes, Ordering::Relaxed);
     }
 
-    /// Brings the filter and index of a table into memory. Returns false if there are not so many tables.
+    /// Loads the filter and index of the `nth` table into the cache. Returns false if there is no such table.
     pub(super) fn preload(&self, nth: usize) -> bool {
         self.readers().nth(nth).map(|table| table.preload()).is_some()
     }
 
-    /// About so many bytes would be left if all were merged.
+    /// Estimates the bytes that would remain after a full compaction.
     pub(super) fn alive_bytes(&self) -> Result<u64, EngineError> {
         sample::alive_bytes(&self.runs)
     }
 
-    /// The files that go when this version does. `others` are all that stay.
+    /// The files that are deleted when this version is dropped. `others` are all versions that remain.
     pub(super) fn files_not_in(&self, others: &[Arc<Tables>]) -> Vec<PathBuf> {
         let staying: BTreeSet<u64> = others
             .iter()
@@ -157,13 +159,13 @@ impl Tables {
     }
 }
 
-/// A change that goes to a table.
+/// A value or tombstone to be written to a table.
 pub(super) struct Item(InternalValue);
 
 impl Item {
     /// `None` deletes.
     pub(super) fn new(key: &[u8], value: Option<&[u8]>) -> Self {
-        // The number is that of the whole run.
+        // The sequence number is set later, and is the same for the whole run.
         Self(match value {
             Some(value) => InternalValue::from_components(key, value, 0, lsm_tree::ValueType::Value),
             None => InternalValue::new_tombstone(key, 0),
@@ -171,18 +173,18 @@ impl Item {
     }
 }
 
-/// What came of something that writes tables.
+/// The outcome of a flush or compaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Step {
     Done,
     /// Nothing had to be done, or the engine is being closed.
     Nothing,
-    /// The disk has no room for it. Nothing has changed.
+    /// The disk has too little free space. Nothing has changed.
     NoRoom,
 }
 
 pub(super) struct Tree {
-    /// Changed only to switch compression on, and only while nobody uses it.
+    /// Write-locked only to switch compression on, and only when it is not in use.
     tree: RwLock<LsmTree>,
     may_compress: AtomicBool,
     cache: Arc<Cache>,
@@ -198,7 +200,7 @@ pub(super) struct Tree {
     visible: SequenceNumberCounter,
     /// Held while a run is written, so that runs are numbered in the order in which they are added.
     writing: Mutex<()>,
-    /// Something was given up for lack of room, and its files are still there.
+    /// A flush or compaction was aborted for lack of space, and its files have not been removed yet.
     has_leftovers: AtomicBool,
     lock: Arc<File>,
 }
@@ -227,7 +229,7 @@ impl Tree {
             .use_descriptor_table(Some(Arc::clone(&open_files)))
             .data_block_compression_policy(CompressionPolicy::disabled())
             .filter_policy(FilterPolicy::new([
-                // Each run of the first level is asked for each key.
+                // Every lookup checks every run of level 0, so their filters must be precise.
                 filter(BloomConstructionPolicy::FalsePositiveRate(0.0001)),
                 filter(BloomConstructionPolicy::BitsPerKey(10.0)),
             ]))
@@ -266,13 +268,13 @@ impl Tree {
         })
     }
 
-    /// The highest number of a change in the tables.
+    /// The highest sequence number in the tables.
     pub(super) fn highest_seqno(&self) -> Option<u64> {
         self.tree().get_highest_persisted_seqno()
     }
 
-    /// The tables as they are now. Those of the version `before` keep their cached blocks, and those that have come since
-    /// get their filters and indexes.
+    /// The current version of the tables. Tables that `before` also has keep their cached blocks, and new ones get
+    /// their filters and indexes preloaded.
     pub(super) fn tables(&self, before: Option<&Tables>) -> Result<Tables, EngineError> {
         let version = self.tree().current_version();
         let levels = version.iter_levels().map(|level| {
@@ -318,7 +320,7 @@ impl Tree {
         })
     }
 
-    /// Adds changes, in ascending order, above all that is there: all of them or none, and durable on return.
+    /// Writes changes, in ascending key order, as a new run in level 0. Atomic, and durable on return.
     pub(super) fn write(&self, changes: impl Iterator<Item = Item>) -> Result<Step, EngineError> {
         const ACTION: &str = "flush";
         let mut changes = changes.peekable();
@@ -338,7 +340,7 @@ impl Tree {
                 if self.room.is_closing() {
                     return Err(closed());
                 }
-                // The deletes of a dropped range are not counted beforehand.
+                // Check here too: the size of a dropped range's tombstones is not known in advance.
                 if !self.room.has(0) {
                     return Err(io::Error::from(io::ErrorKind::StorageFull).into());
                 }
@@ -368,22 +370,22 @@ impl Tree {
         Ok(Step::Done)
     }
 
-    /// Merges some tables, or moves them to another level, if the first level has so many runs, or one below is larger
-    /// than its share. Shares follow from both arguments; with 0 runs, no level but the last may hold anything.
+    /// Runs one leveled compaction or trivial move, if level 0 has `runs` runs or a lower level exceeds its target
+    /// size. The targets follow from both arguments; with 0 runs, every level but the last must be empty.
     pub(super) fn merge(&self, runs: u8, table_bytes: u64) -> Result<Step, EngineError> {
         let strategy = Leveled::default().with_l0_threshold(runs);
         let strategy = Arc::new(strategy.with_table_target_size(table_bytes));
         self.changing(|| self.tree().compact(strategy, self.visible.get()))
     }
 
-    /// Writes everything that is alive anew, without what is dead.
+    /// A full compaction: rewrites all live data and drops the rest.
     pub(super) fn merge_all(&self, table_bytes: u64) -> Result<Step, EngineError> {
         self.changing(|| self.tree().major_compact(table_bytes, self.visible.get()))
     }
 
     /// Deletes the tables that lie wholly in a range.
     pub(super) fn drop_tables(&self, range: Bounds<'_>) -> Result<Step, EngineError> {
-        // The tree would sync a new list even if it is the same.
+        // Check first: the tree would sync a new manifest even if nothing changes.
         let has = |key: &[u8]| RangeBounds::<[u8]>::contains(&range, key);
         let version = self.tree().current_version();
         let mut ranges = version.iter_tables().map(|table| &table.metadata.key_range);
@@ -393,7 +395,7 @@ impl Tree {
         self.changing(|| self.tree().drop_range::<&[u8], _>(range))
     }
 
-    /// Runs what puts other tables in the place of some. Only one thread does.
+    /// Runs an operation that replaces tables, and classifies its outcome. Only the compaction thread calls this.
     fn changing(&self, change: impl FnOnce() -> Result<(), Error>) -> Result<Step, EngineError> {
         self.begin_to_compress();
         let before = self.tree().current_version().id();
@@ -416,7 +418,8 @@ impl Tree {
         failure.map_or(Ok(()), |error| Err(failed(action, &self.path, error)))
     }
 
-    /// Removes the files of what was given up. For the thread that merges; `held` are all versions that are in use.
+    /// Removes the files of aborted flushes and compactions. Only for the compaction thread. `held` are all versions in
+    /// use.
     pub(super) fn remove_leftovers(&self, held: &[Arc<Tables>]) -> Result<(), EngineError> {
         if !self.has_leftovers.load(Ordering::Acquire) {
             return Ok(());
@@ -443,7 +446,7 @@ impl Tree {
         removed.map_err(|error| failed("merge", &self.path, error))
     }
 
-    /// Lets go of all versions but the newest and those that somebody holds.
+    /// Releases all versions except the newest and those still referenced.
     pub(super) fn forget_old_versions(&self) -> Result<(), EngineError> {
         let tree = self.tree();
         let mut versions = tree.get_version_history_lock();
@@ -451,7 +454,7 @@ impl Tree {
         forgotten.map_err(|error| failed("flush", &self.path, error))
     }
 
-    /// Holds the lock that is held while a list of tables is written.
+    /// Runs `meanwhile` under the lock that the tree holds while it writes a manifest.
     #[cfg(test)]
     pub(super) fn holding_list(&self, meanwhile: impl FnOnce()) {
         let tree = self.tree();
@@ -459,7 +462,7 @@ impl Tree {
         meanwhile();
     }
 
-    /// Closes all files, so that nothing can be read without waiting but what is cached.
+    /// Closes all files, so that non-blocking reads find only cached blocks.
     #[cfg(test)]
     pub(super) fn close_files(&self, tables: &Tables) {
         tables
@@ -478,7 +481,7 @@ impl Tree {
         self.may_compress.store(true, Ordering::Relaxed);
     }
 
-    /// Switches compression on, if that is allowed. During a flush it is left to the next merge.
+    /// Switches compression on, if it is allowed. If a flush is running, the next compaction does it.
     fn begin_to_compress(&self) {
         use CompressionType::{Lz4, None};
         if self.may_compress.load(Ordering::Relaxed)
@@ -512,11 +515,12 @@ pub(super) fn failed(action: &'static str, path: &Path, error: impl std::fmt::Di
     EngineError::new(action, format!("{}: {error}", path.display()))
 }
 
-/// Paces a merge, and ends one that would take the room that others need, or that nobody waits for any more. Keeps everything.
+/// A compaction filter that keeps every item. It serves as a hook to pace a compaction, and to abort it when disk space
+/// runs low or the engine is closing.
 struct Guard {
     room: Arc<Room>,
     pace: Arc<Pace>,
-    /// Known when the tree is open.
+    /// Set once the tree is open.
     growing: OnceLock<Growing>,
 }
 

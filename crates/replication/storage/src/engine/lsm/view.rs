@@ -1,4 +1,5 @@
-//! What readers see. They take no lock that is held for a batch, and never free a memtable or a table.
+//! The read path: the current layers, and snapshots of them. Readers take no lock that is held for a whole batch, and
+//! never free a memtable or a table.
 
 use std::sync::Arc;
 
@@ -12,12 +13,12 @@ use super::tree::{Disk, Tables};
 use super::voids::Voids;
 use crate::engine::{EngineError, Pairs, View};
 
-/// The layers between two flushes or merges.
+/// An immutable list of the layers. Every flush and compaction replaces it.
 pub(super) struct Stack {
     /// Newest first. Only the first one is written.
     pub(super) memtables: Vec<Arc<Memtable>>,
     pub(super) tables: Arc<Tables>,
-    /// Those of the tables.
+    /// The tombstone ranges of the tables.
     pub(super) voids: Arc<Voids>,
 }
 
@@ -27,15 +28,16 @@ impl Stack {
     }
 }
 
-/// The layers as they are now.
+/// What reads without a snapshot use.
 pub(super) struct Current {
     pub(super) stack: Arc<Stack>,
-    /// Those of the stack, and then the recently flushed ones, which snapshots should not keep in memory.
+    /// The stack's memtables, followed by the recently flushed ones. The latter are not in the stack, so that snapshots
+    /// do not keep them in memory.
     pub(super) memtables: Vec<Arc<Memtable>>,
 }
 
 impl Current {
-    /// A key's newest change in memory.
+    /// The key's newest change in the memtables. `Some(None)` is a tombstone.
     #[inline(always)]
     pub(super) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
         let hash = Hash::of(key);
@@ -55,7 +57,8 @@ impl Current {
     }
 }
 
-/// The state of an [`LsmEngine`](super::LsmEngine) at one moment. Keeps the directory locked, and the files that it refers to.
+/// A consistent snapshot of an [`LsmEngine`](super::LsmEngine). It keeps the directory locked, and its tables' files
+/// alive.
 #[derive(Clone)]
 pub struct LsmSnapshot(Arc<Moment>);
 
@@ -80,7 +83,7 @@ impl LsmSnapshot {
         &self.0.stack.voids
     }
 
-    /// Each with the batch at which it is read.
+    /// The memtables, newest first, each with the batch number at which to read it.
     pub(super) fn memtables(&self) -> impl Iterator<Item = (&Arc<Memtable>, u64)> {
         let memtables = self.0.stack.memtables.iter().enumerate();
         memtables.map(|(nth, memtable)| (memtable, if nth == 0 { self.0.batch } else { NEWEST }))

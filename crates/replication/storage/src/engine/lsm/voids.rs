@@ -1,9 +1,14 @@
-//! Ranges in which scans have found only deletes. Later scans leap over them, so a delete is paid for once.
+//! A cache of key ranges in which scans have found only tombstones. A workload that keeps deleting at one end, such as
+//! a queue, would make every scan skip the same tombstones until they are compacted. With this cache, later scans seek
+//! past them.
 //!
-//! A void belongs to a layer, and says that this layer and those below it, read together, had no value there at some batch.
-//! No write makes that untrue, so writers never look at voids. A scan still reads the layers above, and those leaves of the
-//! layer's own memtable that have gained keys since. A flush hands the voids down to the tables, cut around the values that it
-//! brings. Merges change nothing that is read, and leave them alone.
+//! Unlike RocksDB's range tombstones, these ranges delete nothing and are never stored. A range belongs to one layer,
+//! and says that this layer and all older ones, read together, had no value there as of some batch. No write can make
+//! that false, so writers ignore the cache. A scan still reads the newer layers, and those B+-tree leaves of the
+//! layer's own memtable that have gained keys since.
+//!
+//! A flush passes the memtable's ranges on to the tables, split around the values that it writes. Compactions do not
+//! change what reads see, and leave the ranges alone.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -16,25 +21,25 @@ use super::locks::read;
 use super::memtable::Memtable;
 use super::merge::changes;
 
-/// Fewer deletes in a row are not worth remembering.
+/// Fewer consecutive tombstones are not worth remembering.
 pub(super) const DELETES_MIN: u64 = 32;
-/// Handing a void down takes about as long as passing so many deletes. It loses that much worth each time, so none stays
-/// for ever after its deletes were merged away.
+/// The cost of carrying a range through a flush, measured in skipped tombstones. Its worth drops by this much each
+/// time, so it expires after its tombstones were compacted away.
 const UPKEEP: u64 = 4;
-/// Memory for the voids of a layer, and what each takes besides its keys.
+/// The memory limit for the ranges of one layer, and the overhead of each besides its keys.
 const BYTES_MAX: usize = 4 << 20;
 const VOID_BYTES: usize = 192;
-/// The least worthy of so many makes room for a new one.
+/// When the cache is full, the range of least worth among this many is evicted.
 const CANDIDATES: usize = 8;
 
-/// `[start, end)` without a value.
+/// A key range `[start, end)` that holds no value.
 #[derive(Clone)]
 pub(super) struct Void {
     pub(super) start: Bytes,
     pub(super) end: Bytes,
-    /// The batch of its memtable at which it was found. It means nothing in the tables.
+    /// The batch of its memtable at which the range was found. Unused for the tables' ranges.
     pub(super) batch: u64,
-    /// About so many deletes lie in it.
+    /// The approximate number of tombstones in the range.
     pub(super) worth: u64,
 }
 
@@ -44,7 +49,7 @@ impl Void {
     }
 }
 
-/// The voids of a layer. They do not overlap.
+/// The tombstone ranges of one layer. They do not overlap.
 #[derive(Clone, Default)]
 pub(super) struct Voids {
     by_start: BTreeMap<Bytes, Void>,
@@ -56,14 +61,14 @@ impl Voids {
         self.by_start.is_empty()
     }
 
-    /// The one through which a scan goes on from a key.
+    /// The range that a scan passes through when it continues from `key`.
     pub(super) fn ahead_of(&self, key: &[u8], is_reverse: bool) -> Option<&Void> {
         let bound = if is_reverse { Excluded(key) } else { Included(key) };
         let (_, void) = self.by_start.range::<[u8], _>((Unbounded, bound)).next_back()?;
         (key < &void.end[..] || is_reverse && key == void.end).then_some(void)
     }
 
-    /// It takes the place of others as far as it reaches, and its share of their worth.
+    /// Inserts a range. It replaces the overlapping parts of others, and inherits a share of their worth.
     pub(super) fn insert(&mut self, mut new: Void) {
         // The end of a scan can be far longer than a key.
         if new.start >= new.end || new.bytes() > BYTES_MAX / 16 {
@@ -93,7 +98,7 @@ impl Voids {
         self.add(new);
     }
 
-    /// Those of the tables once they have this memtable too.
+    /// The tables' ranges after `memtable` has been flushed into them.
     pub(super) fn after_flush(mut self, memtable: &Arc<Memtable>) -> Self {
         let found = read(&memtable.voids).clone();
         found.by_start.into_values().for_each(|void| self.insert(void));
@@ -101,7 +106,7 @@ impl Voids {
         for void in self.by_start.into_values() {
             let put = |key: &[u8], value: Option<&[u8]>| value.map(|_| Bytes::copy_from_slice(key));
             let puts = changes(slice::from_ref(memtable), &void.start, &void.end, put).flatten();
-            // With more, the pieces are worth nothing.
+            // With more values than this, the pieces would be worthless.
             let mut ends: Vec<_> = puts.take((void.worth / UPKEEP) as usize).collect();
             ends.push(void.end);
             let worth = (void.worth / ends.len() as u64).saturating_sub(UPKEEP);
@@ -137,7 +142,7 @@ impl Voids {
     }
 }
 
-/// The least key behind this one.
+/// The smallest key that is greater than `key`.
 pub(super) fn behind(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }

@@ -1,4 +1,4 @@
-//! Records one behind the other in large pieces of memory, so that all of them are freed at once.
+//! An arena (bump) allocator for a memtable's records, which are all freed together.
 
 const CHUNK_BYTES: usize = 64 << 10;
 
@@ -9,19 +9,19 @@ pub(super) const NOWHERE: Place = Place::MAX;
 #[derive(Default)]
 pub(super) struct Arena {
     chunks: Vec<Vec<u8>>,
-    /// The chunk that takes small records, and the bytes that it has left.
+    /// The chunk that receives small records, and its free bytes.
     current: usize,
     left: usize,
     bytes: usize,
 }
 
 impl Arena {
-    /// Of all records.
+    /// The total size of all records.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The place of a record of so many bytes, and the chunk to which the caller appends it.
+    /// Reserves `len` bytes. Returns the record's place, and the chunk to which the caller must append it.
     #[inline(always)]
     pub(super) fn allocate(&mut self, len: usize) -> (Place, &mut Vec<u8>) {
         self.bytes += len;
@@ -35,7 +35,7 @@ impl Arena {
         ((at * CHUNK_BYTES + chunk.len()) as Place, chunk)
     }
 
-    /// A large record gets one of its own.
+    /// Adds a chunk and returns its index. A large record gets a chunk of its own.
     #[cold]
     fn add_chunk(&mut self, len: usize) -> usize {
         let (at, mut capacity) = (self.chunks.len(), len);
@@ -44,7 +44,7 @@ impl Arena {
             "a stripe of a memtable has over a gigabyte"
         );
         if len <= CHUNK_BYTES / 4 {
-            // Many memtables are flushed with a few records.
+            // Start small: many memtables are flushed with only a few records.
             capacity = (2 * self.bytes).next_power_of_two().min(CHUNK_BYTES);
             (self.current, self.left) = (at, capacity - len);
         }
@@ -52,7 +52,7 @@ impl Arena {
         at
     }
 
-    /// A record, and what follows it in its chunk.
+    /// The bytes from the start of a record to the end of its chunk.
     #[inline]
     pub(super) fn at(&self, place: Place) -> &[u8] {
         &self.chunks[place as usize / CHUNK_BYTES][place as usize % CHUNK_BYTES..]

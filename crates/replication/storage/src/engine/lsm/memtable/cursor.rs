@@ -1,4 +1,4 @@
-//! Walks through a memtable, which may be written between two steps.
+//! An ordered cursor over a memtable, which may be written to between two steps.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::engine::lsm::merge::{Change, Course};
 pub(in super::super) struct MemtableCursor {
     memtable: Arc<Memtable>,
     batch: u64,
-    /// Where it goes on, as long as the memtable has so many keys.
+    /// The cursor's position. It is valid only while the memtable still has `len` keys.
     gap: Gap,
     len: Option<usize>,
     row: Row,
@@ -21,7 +21,7 @@ pub(in super::super) struct MemtableCursor {
 }
 
 impl MemtableCursor {
-    /// `batch` stays pinned, or nothing is written, as long as this is used.
+    /// While the cursor is in use, `batch` must stay pinned or the memtable must not be written.
     pub(in super::super) fn new(memtable: Arc<Memtable>, batch: u64) -> Self {
         Self {
             memtable,
@@ -33,12 +33,12 @@ impl MemtableCursor {
         }
     }
 
-    /// Makes the next step a first one.
+    /// Makes the next step seek to the start of its range.
     pub(in super::super) fn reset(&mut self) {
         self.len = None;
     }
 
-    /// Goes to the first key of the course, and from then on to the next, which may be beyond it.
+    /// Moves to the first key of the scan, or else to the next key. The caller checks for the end of the range.
     pub(in super::super) fn step(&mut self, course: &Course) -> Option<Change> {
         let memtable = &*self.memtable;
         let order = read(&memtable.order.0);
@@ -81,7 +81,7 @@ impl MemtableCursor {
         stripe.value(self.row.place, self.batch)?.to_bytes()
     }
 
-    /// The same without a copy.
+    /// Passes the current value to `take` without copying it.
     pub(in super::super) fn with_value<T>(&self, take: impl FnOnce(Option<&[u8]>) -> T) -> T {
         let stripe = read(&self.memtable.stripes[self.row.stripe].0);
         take(match stripe.value(self.row.place, self.batch) {

@@ -1,8 +1,9 @@
-//! The order of a memtable's keys: a B+-tree. Nothing is ever removed, so nodes are only split.
+//! The B+-tree that orders a memtable's keys. Nothing is ever removed, so nodes only split.
 //!
-//! A node has the [`head`] of each key. The elements of a collection share 15 bytes, so it has the next 8 too. Only if all
-//! of these are equal are the whole keys compared, in their stripe. Entries stay where they were added to their node, and
-//! a byte for each says their order, as in Masstree: an insertion moves 64 bytes instead of a thousand.
+//! A node stores the [`head`] (first 16 bytes) of each key. The elements of a collection share 15 bytes, so it stores
+//! the next 8 too. Only if all 24 are equal is the full key fetched from its stripe. Entries stay where they were added
+//! to their node, and a permutation array gives their order, as in Masstree: an insertion moves 64 bytes instead of a
+//! thousand.
 
 use super::arena::Place;
 use super::{Memtable, Row, STRIPES};
@@ -10,12 +11,13 @@ use crate::engine::lsm::keys::{head, word};
 use crate::engine::lsm::voids::behind;
 
 const SLOTS: usize = 64;
-/// The last slot has the highest head, and stands for all free ones. So every search takes the same six steps.
+/// The last slot is a sentinel with the highest head, which stands for all free slots. So every search takes the same
+/// six steps.
 const FANOUT: usize = SLOTS - 1;
-/// More levels of inner nodes than the stripes can fill.
+/// More levels of inner nodes than a full memtable needs.
 const HEIGHT_MAX: usize = 6;
 const NONE: u32 = u32::MAX;
-/// What a key takes here. Random keys fill two thirds of a node.
+/// The average memory per key. Random keys fill two thirds of a node.
 pub(super) const KEY_BYTES: usize = size_of::<Node>() / (FANOUT * 2 / 3);
 
 #[derive(Clone, Copy, Default)]
@@ -45,15 +47,16 @@ impl Entry {
     }
 }
 
-/// A leaf, or an inner node, whose entries are the first ones of its children.
+/// A leaf, or an inner node with one entry per child, which holds the child's first key.
 struct Node {
     entries: [Entry; SLOTS],
-    /// Positions in `entries`, by ascending key. Twice as long as needed, so that each insertion moves as many bytes.
+    /// Indexes into `entries`, by ascending key. Twice as long as needed, so that every insertion is a copy of fixed
+    /// size.
     sorted: [u8; 2 * SLOTS],
     len: usize,
-    /// No key in or below it was added or revived after this batch.
+    /// The last batch that added or undeleted a key in this subtree.
     gained: u64,
-    /// Its neighbours in its level.
+    /// The node's siblings.
     previous: u32,
     next: u32,
 }
@@ -122,7 +125,7 @@ impl Node {
     }
 }
 
-/// A place between two keys. It holds until the next insertion.
+/// A position between two keys. The next insertion invalidates it.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Gap {
     node: u32,
@@ -156,7 +159,7 @@ impl Order {
         self.len
     }
 
-    /// Adds a key that is not there.
+    /// Inserts a key that is not in the tree yet.
     pub(super) fn insert(&mut self, key: &[u8], row: Row, batch: u64, keys: &Memtable) {
         let mut path = [Gap::default(); HEIGHT_MAX];
         let gap = self.descend(key, keys, &mut path);
@@ -171,7 +174,7 @@ impl Order {
         self.len += 1;
     }
 
-    /// A key that is there has a value again.
+    /// Records that a deleted key has a value again.
     pub(super) fn note_gain(&mut self, key: &[u8], batch: u64, keys: &Memtable) {
         let mut path = [Gap::default(); HEIGHT_MAX];
         // The gap before a key may be in the previous leaf.
@@ -187,14 +190,16 @@ impl Order {
         }
     }
 
-    /// Where a scan enters the first leaf that has gained a key after a batch, from that of `key` on.
+    /// Scanning from the leaf of `key`, finds the first leaf that gained a key after batch `since`. Returns the row at
+    /// which the scan enters that leaf.
     pub(super) fn next_gain(&self, key: &[u8], since: u64, is_reverse: bool, keys: &Memtable) -> Option<Row> {
         let mut path = [Gap::default(); HEIGHT_MAX];
         self.descend(key, keys, &mut path);
         self.gain_below(self.root, &path[..self.height], since, is_reverse)
     }
 
-    /// `path` has a step for each level of inner nodes from this one down. What a scan meets before it is left out.
+    /// Searches a subtree. `path` has one step for each inner level from this node down; children that precede it in
+    /// scan order are skipped.
     fn gain_below(&self, number: u32, path: &[Gap], since: u64, is_reverse: bool) -> Option<Row> {
         let node = &self.nodes[number as usize];
         if node.gained <= since {
@@ -217,12 +222,12 @@ impl Order {
         }
     }
 
-    /// Behind the keys that are before `key`.
+    /// The position just before the first key at or after `key`.
     pub(super) fn seek(&self, key: &[u8], keys: &Memtable) -> Gap {
         self.descend(key, keys, &mut Default::default())
     }
 
-    /// Behind all keys.
+    /// The position after the last key.
     pub(super) fn end(&self) -> Gap {
         self.end_of(self.last_leaf)
     }
@@ -260,13 +265,14 @@ impl Order {
         }
     }
 
-    /// Leaves in `path` the gaps behind the entries that it has followed.
+    /// Seeks like `seek`, and records in `path` the position after the entry that it followed in each inner node.
     #[inline(always)]
     fn descend(&self, key: &[u8], keys: &Memtable, path: &mut [Gap; HEIGHT_MAX]) -> Gap {
         let (head, mut node) = (head(key), self.root);
         for step in &mut path[..self.height] {
             let inner = &self.nodes[node as usize];
-            // The first child has all that comes before the second, also what came after the two were split.
+            // Skip the first entry: the first child takes all keys before the second, even those below its own first
+            // key.
             let at = inner.seek(1, head, key, keys);
             *step = Gap { node, at: at as u32 };
             node = inner.entry(at - 1).child();
@@ -291,7 +297,7 @@ impl Order {
         let (new, at) = (self.nodes.len() as u32, gap.at as usize);
         let left = &mut self.nodes[gap.node as usize];
         let all: [Entry; FANOUT] = std::array::from_fn(|at| *left.entry(at));
-        // Where keys ascend, the nodes stay full.
+        // For ascending insertions, leave the left node full.
         let middle = if at == FANOUT && left.next == NONE {
             FANOUT
         } else {

@@ -1,7 +1,7 @@
-//! Looks up many keys side by side.
+//! Batched point lookups (multi-get) that overlap their cache misses.
 //!
-//! A lookup is a chain of about five cache misses, and taking a lock waits for all loads before it. So the locks come first,
-//! and then each step is taken for all keys, whose misses overlap.
+//! A lookup is a chain of about five cache misses, and taking a lock waits for all earlier loads. So all locks are
+//! taken first, and then each step of the lookup is done for all keys before the next.
 
 use std::hint::black_box;
 use std::sync::atomic::Ordering::Acquire;
@@ -11,7 +11,7 @@ use super::{Hash, Memtable, STRIPES};
 use crate::engine::Changes;
 use crate::engine::lsm::locks::read;
 
-/// The writer waits for so many lookups at most.
+/// Keys per group. This bounds how long the writer waits for the locks.
 const KEYS_MAX: usize = 32;
 
 impl Memtable {
@@ -29,7 +29,7 @@ impl Memtable {
             *hash = Hash::of(key);
             needed |= 1 << hash.stripe();
         }
-        // All take them in ascending order.
+        // Stripes are locked in ascending order, to avoid deadlock.
         let mut stripes = [const { None }; STRIPES];
         while needed != 0 {
             let at = needed.trailing_zeros() as usize;
@@ -41,7 +41,7 @@ impl Memtable {
             let stripe = stripes[hash.stripe()].as_deref().expect("it is locked");
             *found = stripe.guess(hash.0 as u32).map(|key| (stripe, key, key));
         }
-        // The key's record, its newest version, and the one whose place the change will take.
+        // Prefetch the key's record, its newest version, and the version that the coming write will reuse.
         for _ in 0..3 {
             for (stripe, _, record) in found.iter_mut().flatten() {
                 *record = stripe.follow(*record);

@@ -1,12 +1,12 @@
-//! Some of a memtable's keys, each with a list of its versions, newest first.
+//! One hash partition of a memtable. Each key has a linked list of versions, newest first.
 //!
 //! ```text
 //! key       | newest version u32 | length u16 | key |
-//! version   | older version u32 | room u32 | length u32 | batch u64 | value, and room for a longer one |
+//! version   | older version u32 | capacity u32 | length u32 | batch u64 | value, padded to the capacity |
 //! ```
 //!
-//! A new version takes the place of one that nobody can read any more. So a key that is written again and again takes
-//! turns between two places, and one more for each snapshot.
+//! A new version reuses the memory of one that no reader can see any more. So a hot key alternates between two records,
+//! plus one for each snapshot.
 
 use bytes::Bytes;
 use hashbrown::HashTable;
@@ -17,9 +17,9 @@ use super::arena::{Arena, NOWHERE, Place};
 pub(super) const KEY_BYTES: usize = 14;
 const KEY_HEADER: usize = 6;
 const VERSION_HEADER: usize = 20;
-/// In the place of a length.
+/// The length field of a tombstone.
 const DELETED: u32 = u32::MAX;
-/// Added to the position of a shared value, in the place of a length.
+/// In the length field, marks a shared value. The other bits are its index in `shared`.
 const SHARED: u32 = 1 << 31;
 
 #[derive(Clone, Copy)]
@@ -81,19 +81,19 @@ pub(super) enum Outcome {
 
 #[derive(Default)]
 pub(super) struct Stripe {
-    /// With their hashes, so that the table grows without a look at the keys.
+    /// The hash and place of each key. Storing the hash lets the table grow without reading the keys.
     keys: HashTable<(u32, Place)>,
     arena: Arena,
     shared: Vec<Bytes>,
 }
 
 impl Stripe {
-    /// Of keys and versions.
+    /// The memory used by keys and versions.
     pub(super) fn bytes(&self) -> usize {
         self.arena.bytes()
     }
 
-    /// `pins` are the batches of snapshots, in ascending order.
+    /// Writes a version of a key. `pins` are the batches at which snapshots read, in ascending order.
     #[inline(always)]
     pub(super) fn put(
         &mut self,
@@ -134,7 +134,7 @@ impl Stripe {
         Outcome::Added(place)
     }
 
-    /// Also takes the versions that nobody can read out of the list.
+    /// Adds a version to an existing key, and unlinks the versions that no reader can see.
     fn add_version(&mut self, key: Place, mut new: Version, value: &[u8], pins: &[u64]) -> Outcome {
         let (mut kept, mut replaced_in) = (key, new.batch);
         let (mut free, mut has_grown, mut last_len) = (None, false, None);
@@ -191,7 +191,7 @@ impl Stripe {
         Some(self.keys.find(wide(hash), |(other, _)| *other == hash)?.1)
     }
 
-    /// The version behind a key or a version. The last one leads to itself.
+    /// The next version after a key or version record. The oldest version returns itself.
     #[inline(always)]
     pub(super) fn follow(&self, record: Place) -> Place {
         let next = link(self.arena.at(record));
@@ -209,7 +209,7 @@ impl Stripe {
         &rest[..u16::from_ne_bytes(field(header, 4)).into()]
     }
 
-    /// None if the key came after that batch.
+    /// The key's value as of `batch`. `None` if the key was first written later.
     #[inline(always)]
     pub(super) fn value(&self, key: Place, batch: u64) -> Option<Value<'_>> {
         let mut place = link(self.arena.at(key));

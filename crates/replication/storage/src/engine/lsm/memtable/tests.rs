@@ -1,4 +1,4 @@
-//! A memtable against an ordered map, and beside its writer.
+//! Compares a memtable with an ordered map, and reads it concurrently with its writer.
 
 use std::collections::BTreeMap;
 use std::iter::once;

@@ -1,4 +1,4 @@
-//! Reads and writes that must not wait, and what stays in memory for them.
+//! Tests of non-blocking reads and writes, and of what is cached for them.
 
 use quorate_random::SplitMix64;
 
@@ -96,7 +96,7 @@ fn a_damaged_block_is_reported_by_the_read_that_waits() {
     }
 }
 
-/// With room for everything, for the indexes only, and for not even those.
+/// With a cache that fits everything, only the indexes, and not even those.
 #[test]
 fn all_layers_read_as_an_ordered_map_with_any_cache() {
     for cache_bytes in [64 * MIB, MIB / 4, 30_000] {
@@ -224,7 +224,7 @@ fn deletes_postpone_a_scan_and_are_merged_away_when_scans_keep_meeting_them() {
     let left = last as usize / 10 + 1;
     let mut compactor = Compactor::new(&shared);
     flush(&mut engine, batch(0..=last, text));
-    // Too few in a row for a void.
+    // Too few consecutive tombstones for a tombstone range.
     engine
         .write(batch((0..last).filter(|n| n % 10 > 0), |_| None))
         .unwrap();

@@ -1,4 +1,4 @@
-//! Scans pass a delete once, and miss nothing for that.
+//! Tests that scans skip each tombstone only once, and still miss no value.
 
 use quorate_random::SplitMix64;
 

@@ -1,4 +1,4 @@
-//! A list of a table's blocks, with a place for each while it is cached.
+//! A list of a table's blocks, with a cache slot for each. This is how an index block is held in memory.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, RwLock};
@@ -13,10 +13,10 @@ use crate::engine::EngineError;
 use crate::engine::lsm::keys::SortedKeys;
 use crate::engine::lsm::locks::read;
 
-/// A kind of block, in the form in which it is cached. Clones share their memory.
+/// A decoded block, as it is cached. Clones share their memory.
 pub(super) trait Cached: Clone + Send + Sync + 'static {
     const TYPE: BlockType;
-    /// `after` is the last key of the block before it.
+    /// `after` is the last key of the previous block.
     fn decode(block: Block, after: &[u8], cache: &Arc<Cache>) -> Self;
     fn bytes(&self) -> usize;
     fn class(&self) -> Class {
@@ -33,14 +33,14 @@ pub(super) struct Blocks<T: Cached> {
 }
 
 struct Slot<T> {
-    /// Nobody waits to change it: a reader of an index may hold it while it waits for the disk.
+    /// Only ever write-locked with `try_write`: a reader of an index block may hold it during disk I/O.
     block: RwLock<Option<T>>,
     was_read: AtomicBool,
     handle: BlockHandle,
 }
 
 impl<T: Cached> Blocks<T> {
-    /// Of blocks with these last keys.
+    /// Creates the list from each block's last key and position in the file.
     pub(super) fn new(blocks: &[(&[u8], BlockHandle)], after: &[u8], cache: &Arc<Cache>) -> Arc<Self> {
         let slot = |&(_, handle)| Slot {
             block: RwLock::new(None),
@@ -63,7 +63,7 @@ impl<T: Cached> Blocks<T> {
         self.slots[at].handle
     }
 
-    /// Looks at a block if it is cached.
+    /// Calls `look` on a block if it is cached.
     #[inline]
     pub(super) fn cached<R>(&self, at: usize, look: impl FnOnce(&T) -> R) -> Option<R> {
         let slot = &self.slots[at];
@@ -76,7 +76,7 @@ impl<T: Cached> Blocks<T> {
         Some(seen)
     }
 
-    /// Looks at a block, which is cached afterwards.
+    /// Calls `look` on a block, reading and caching it if necessary.
     #[inline]
     pub(super) fn with<R>(
         self: &Arc<Self>,
@@ -91,7 +91,7 @@ impl<T: Cached> Blocks<T> {
         }
     }
 
-    /// A block, which is cached only if it was before.
+    /// Returns a block without adding it to the cache.
     pub(super) fn peek(&self, at: usize, file: &TableFile, disk: Disk) -> Result<T, EngineError> {
         self.cached(at, T::clone)
             .map_or_else(|| self.read(at, file, disk), Ok)
@@ -124,7 +124,7 @@ impl<T: Cached> Blocks<T> {
         Ok(block)
     }
 
-    /// Caches these filters or indexes, as far as they push out no others.
+    /// Caches these filter or index blocks, as long as that evicts no others.
     pub(super) fn preload(self: &Arc<Self>, file: &TableFile) -> Result<(), EngineError> {
         let mut fitting = (0..self.len()).take_while(|_| self.cache.has_room_for_indexes());
         fitting.try_for_each(|at| self.with(at, file, Disk::Wait, |_| ()))
@@ -155,7 +155,7 @@ impl<T: Cached> Drop for Blocks<T> {
     }
 }
 
-/// A block of an index is such a list itself.
+/// A decoded index block is itself a list of blocks.
 impl<T: Cached> Cached for Arc<Blocks<T>> {
     const TYPE: BlockType = BlockType::Index;
 

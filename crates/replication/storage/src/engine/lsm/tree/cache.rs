@@ -1,7 +1,8 @@
-//! Decides which blocks stay in memory.
+//! The block cache's accounting and eviction.
 //!
-//! A cached block lies in its entry of the table's index, so a hit needs no search and no common lock. This module counts
-//! the bytes, and evicts by CLOCK: a block that was read since the hand last came by gets another round.
+//! A cached block is stored directly in its entry of the table's index, so a hit needs no hash lookup and no shared
+//! lock. This module counts the bytes, and evicts with the CLOCK algorithm: a block that was read since the hand last
+//! passed gets a second chance.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -10,9 +11,9 @@ use std::sync::{Mutex, Weak};
 use crate::engine::lsm::EngineFigures;
 use crate::engine::lsm::locks::{Padded, locked};
 
-/// Large values are read from the page cache nearly as fast.
+/// The limit for blocks with large values, which are read from the page cache nearly as fast.
 const LARGE_BYTES_MAX: u64 = 64 << 20;
-/// One insertion spares no more blocks, so that it never walks through the whole cache.
+/// One insertion grants at most this many second chances, so that it never walks the whole cache.
 const SPARED_MAX: usize = 64;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -20,11 +21,11 @@ pub(super) enum Class {
     Rows,
     /// A block with a large value.
     Large,
-    /// Filters and indexes. Rows never push them out.
+    /// Filters and indexes. Data blocks never evict them.
     Index,
 }
 
-/// What holds cached blocks.
+/// The owner of a list of cache slots.
 pub(super) trait Holder: Send + Sync {
     /// Whether a block was read since the last call.
     fn was_read(&self, at: usize) -> bool;
@@ -72,7 +73,7 @@ impl Cache {
         self.clocks[class as usize].bytes.load(Relaxed)
     }
 
-    /// What a class may take now.
+    /// The bytes that a class of blocks may use at present.
     pub(super) fn share(&self, class: Class) -> u64 {
         let for_data = self.capacity.saturating_sub(self.bytes(Class::Index));
         match class {
@@ -82,12 +83,12 @@ impl Cache {
         }
     }
 
-    /// Whether filters and indexes may be read before anybody needs them.
+    /// Whether there is space to preload more filters and indexes.
     pub(super) fn has_room_for_indexes(&self) -> bool {
         self.bytes(Class::Index) < self.share(Class::Index) / 8 * 7
     }
 
-    /// Counts a block that was put into its place, and makes room for it.
+    /// Accounts for a newly cached block, and evicts others if necessary.
     pub(super) fn added(&self, class: Class, bytes: u64, holder: Weak<dyn Holder>, at: usize) {
         let clock = &self.clocks[class as usize];
         clock.bytes.fetch_add(bytes, Relaxed);
@@ -97,7 +98,8 @@ impl Cache {
         }
         let mut queue = locked(&clock.queue);
         queue.push_back((holder, at));
-        // Tables that are gone leave their entries, and the hand stands still in a cache that has room.
+        // Purge the entries of deleted tables, which would pile up while the cache is not full and the hand does not
+        // move.
         if queue.len() as u64 > 2 * (blocks + 1) {
             for _ in 0..4 {
                 let alive = queue.pop_front().filter(|(holder, _)| holder.strong_count() > 0);

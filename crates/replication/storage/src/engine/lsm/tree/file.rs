@@ -1,4 +1,4 @@
-//! Reads blocks from a table's file, or only from the page cache.
+//! Reads blocks from a table's file, either blocking or from the page cache only.
 
 use std::fs::File;
 use std::sync::Arc;
@@ -12,27 +12,27 @@ use super::failed;
 use crate::disk::read_if_cached;
 use crate::engine::EngineError;
 
-/// Checking and decoding a larger block takes too long for a read that must not wait.
+/// Verifying and decoding a larger block takes too long for a non-blocking read.
 const QUICK_BYTES_MAX: u32 = 128 << 10;
 
-/// What a read does about a block that is not in memory.
+/// Whether a read may wait for the disk when a block is not in memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Disk {
     Wait,
-    /// The read is postponed.
+    /// Fail with `EngineError::postponed` instead of waiting.
     Avoid,
 }
 
 pub(super) struct TableFile {
-    /// The file stays as long as this does.
+    /// Keeps the file from being deleted.
     pub(super) table: Table,
     pub(super) id: GlobalTableId,
-    /// The tree closes a file there when it deletes it.
+    /// The tree's cache of open files. The tree closes a file there when it deletes it.
     pub(super) open: Arc<DescriptorTable>,
 }
 
 impl TableFile {
-    /// None if that needs the disk, which is to be avoided.
+    /// Reads a block. Returns `None` if that would block and `disk` is `Avoid`.
     pub(super) fn read(
         &self,
         at: BlockHandle,
@@ -62,7 +62,7 @@ impl TableFile {
         Ok(block)
     }
 
-    /// Leaves it to the read that waits to open the file, and to report damage.
+    /// Reads a block from the page cache. Opening the file and reporting corruption are left to the blocking read.
     fn read_at_once(&self, at: BlockHandle, of_type: BlockType) -> Option<Block> {
         let file = self
             .open

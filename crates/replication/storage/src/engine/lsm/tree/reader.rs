@@ -1,4 +1,4 @@
-//! Finds a key in a table.
+//! Point lookups in one table: Bloom filter, then index, then data block.
 
 use std::sync::Arc;
 
@@ -13,10 +13,11 @@ use super::file::{Disk, TableFile};
 use super::rows::Rows;
 use crate::engine::EngineError;
 
-/// A part of a table's index.
+/// One partition of a table's index.
 pub(super) type Part = Arc<Blocks<Rows>>;
 
-/// Filter and index have parts in the lower levels. Elsewhere each counts as a single part.
+/// Reads one table. In the lower levels its filter and index are partitioned; elsewhere each counts as a single
+/// partition.
 pub(super) struct Reader {
     filter: Arc<Blocks<FilterBlock>>,
     pub(super) index: Arc<Blocks<Part>>,
@@ -50,7 +51,7 @@ impl Reader {
         self.table().metadata.key_range.max()
     }
 
-    /// Brings filter and index into memory. An error is for the read to report that needs them.
+    /// Loads the filter and index into the cache. Errors are left for a later read to report.
     pub(super) fn preload(&self) {
         let _ = self
             .filter
@@ -58,7 +59,7 @@ impl Reader {
             .and_then(|()| self.index.preload(&self.file));
     }
 
-    /// As [`Self::get`] without the filter, if the key's block is cached.
+    /// Like [`Self::get`], but skips the filter. Returns `None` unless the key's block is cached.
     pub(super) fn get_cached<T>(
         &self,
         key: &[u8],
@@ -70,7 +71,7 @@ impl Reader {
         })?
     }
 
-    /// Asks the filter.
+    /// Checks the table's key range and Bloom filter.
     fn may_have(&self, key: &[u8], hash: u64, disk: Disk) -> Result<bool, EngineError> {
         if key < self.first_key() {
             return Ok(false);
@@ -84,7 +85,7 @@ impl Reader {
         answer.map_err(|error| self.file.failed(error))
     }
 
-    /// What `take` makes of the key's change, in which `None` deletes.
+    /// If the table has the key, applies `take` to its value, which is `None` for a tombstone.
     pub(super) fn get<T>(
         &self,
         key: &[u8],
@@ -106,7 +107,7 @@ impl Reader {
     }
 }
 
-/// The parts that `list` names, or else the `whole`.
+/// The partitions that the top-level index `list` names, or else the single block `whole`.
 fn parts<T: Cached>(
     file: &TableFile,
     list: Option<BlockHandle>,

@@ -1,11 +1,13 @@
-//! A block of data as it is cached: the newest change of each key, with whole keys and a byte of each key's hash.
+//! A data block in its cached encoding: the newest change of each key, with full keys and a tag (one byte of the key's
+//! hash).
 //!
 //! ```text
 //! | count u32 | a tag u8 for each row | where each row begins, and the last one ends, u32 | rows |
 //! row   | key length u16 | 1 for a put, 0 for a delete | key | value |
 //! ```
 //!
-//! A read finds its row by the tags, and touches no other. In the form of the file it would decode ten on average.
+//! A lookup finds its row by the tags and touches no other. In the file's prefix-compressed encoding it would decode
+//! ten rows on average.
 
 use std::sync::Arc;
 
@@ -23,7 +25,7 @@ const LARGE_FROM: usize = 128 << 10;
 #[derive(Clone)]
 pub(super) struct Rows(Arc<[u8]>);
 
-/// The hash of filters and tags.
+/// The key hash used by Bloom filters and tags.
 #[inline]
 pub(super) fn hash(key: &[u8]) -> u64 {
     Builder::get_hash(key)
@@ -82,7 +84,7 @@ impl Cached for Rows {
             out.extend_from_slice(rest);
             let key = &out[start + ROW_HEADER..];
             let hash = hash(key);
-            // Older versions follow the newest, also into the next block.
+            // Skip older versions of a key. They follow the newest one, possibly into the next block.
             if hash == last_hash && key == last.map_or(after, |(from, to)| &out[from..to]) {
                 out.truncate(start);
                 continue;

@@ -1,4 +1,4 @@
-//! Tables that do not overlap, and a walk through them.
+//! A sorted run (tables whose key ranges do not overlap), and a cursor over it.
 
 use std::sync::Arc;
 
@@ -9,12 +9,13 @@ use crate::engine::EngineError;
 use crate::engine::lsm::keys::SortedKeys;
 use crate::engine::lsm::merge::{Change, Course};
 
-/// A scan caches only so much of each run, so that a backup or a snapshot does not push out what clients read.
+/// A scan adds at most this much of each run to the block cache, so that a backup or Raft snapshot does not evict what
+/// clients read.
 const CACHED_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct Run {
     last_keys: SortedKeys,
-    /// At least one.
+    /// Never empty.
     pub(super) tables: Vec<Arc<Reader>>,
 }
 
@@ -26,13 +27,14 @@ impl Run {
         }
     }
 
-    /// The only one that may have a key.
+    /// The only table that may contain the key.
     pub(super) fn table_of(&self, key: &[u8]) -> Option<&Reader> {
         Some(&self.tables[self.last_keys.seek(key)?])
     }
 }
 
-/// Each position is the current one in its list; none if the list was just entered.
+/// A position in a run: table, index partition, block and row. `None` means that the cursor has not entered that level
+/// yet.
 pub(in super::super) struct RunCursor {
     run: Arc<Run>,
     table: Option<usize>,
@@ -54,12 +56,12 @@ impl RunCursor {
         }
     }
 
-    /// Makes the next step a first one.
+    /// Makes the next step seek to the start of its range.
     pub(in super::super) fn reset(&mut self) {
         (self.table, self.part, self.block) = (None, None, None);
     }
 
-    /// Goes to the first key of the course, and from then on to the next, which may be beyond it.
+    /// Moves to the first key of the scan, or else to the next key. The caller checks for the end of the range.
     pub(in super::super) fn step(&mut self, course: &Course) -> Result<Option<Change>, EngineError> {
         let mut row = self
             .block
@@ -137,7 +139,8 @@ impl RunCursor {
     }
 }
 
-/// Which of the tables, parts or blocks with these last keys comes after `current`, or first, and may have keys of the course.
+/// Given the last keys of a list of tables, partitions or blocks, returns the one that the scan visits after `current`
+/// (or first), unless it is outside the range.
 fn next(current: Option<usize>, last_keys: &SortedKeys, course: &Course) -> Option<usize> {
     let at = match current {
         Some(at) => beside(at, last_keys.len(), course)?,

@@ -1,7 +1,8 @@
-//! Estimates how much of the tables is alive, by a sample.
+//! Estimates by sampling how much of the tables is live data.
 //!
-//! The sample is the last keys of blocks that lie at even distances in the files. The larger an item is, the likelier it
-//! ends a block, and the likelier that block is met. So the sample goes by bytes, however much values differ in size.
+//! The sample consists of the last keys of the blocks at evenly spaced file offsets. A larger item is more likely to
+//! end a block, and its block is more likely to be hit. So the sample is weighted by bytes, however much values differ
+//! in size.
 
 use std::sync::Arc;
 
@@ -11,12 +12,12 @@ use super::rows::hash;
 use super::run::Run;
 use crate::engine::EngineError;
 
-/// Points of the sample. If a 64th is dead, 16 of them meet it.
+/// The sample size. If a 64th of the data is dead, about 16 points hit it.
 const POINTS: u64 = 1024;
-/// A larger block ends with a value, and need not be read to see that.
+/// A larger block must end with a value rather than a tombstone, so it need not be read.
 const DELETE_ENDS_MAX: u32 = 128 << 10;
 
-/// The bytes that would be left of these runs, which come newest first, if all were merged.
+/// The bytes that would remain of these runs (newest first) after a full compaction.
 pub(super) fn alive_bytes(runs: &[Arc<Run>]) -> Result<u64, EngineError> {
     let size = |table: &Arc<Reader>| table.table().metadata.file_size;
     let bytes: u64 = runs.iter().flat_map(|run| &run.tables).map(size).sum();
@@ -44,7 +45,7 @@ pub(super) fn alive_bytes(runs: &[Arc<Run>]) -> Result<u64, EngineError> {
     Ok((bytes * alive).checked_div(met).unwrap_or(bytes))
 }
 
-/// Whether the last item of a block is a value that none of the newer tables hides.
+/// Whether the last item of a block is a value that no newer run shadows.
 fn ends_alive(part: &Part, at: usize, table: &Reader, newer: &[Arc<Run>]) -> Result<bool, EngineError> {
     let key = part.last_keys.get(at);
     let hash = hash(key);
