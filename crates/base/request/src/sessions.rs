@@ -16,7 +16,7 @@ const SPAN: u64 = 16;
 /// needed.
 const SPAN_MAX: u64 = HELD_MAX as u64 / 4;
 /// How many sessions are tried. If these are all busy, the others probably are too.
-const LOOKED_AT: usize = 8;
+const TRIED_MAX: usize = 8;
 
 const RANDOM_BITS: u32 = 80;
 
@@ -59,7 +59,7 @@ pub struct Identity {
 }
 
 #[derive(Debug)]
-struct Own<P> {
+struct PooledSession<P> {
     place: P,
     opened_ms: u64,
     numbers: Numbers,
@@ -69,7 +69,7 @@ struct Own<P> {
 
 /// The open sessions of one place, used round-robin.
 #[derive(Debug, Default)]
-struct Turn {
+struct Rotation {
     sessions: Vec<u128>,
     /// The index of the session that gets the next write.
     at: usize,
@@ -81,44 +81,44 @@ struct Turn {
 /// Invariant: every session is either in its place's rotation, or closed with writes still in flight.
 #[derive(Debug)]
 pub struct Sessions<P> {
-    in_turn_max: usize,
-    turns: BTreeMap<P, Turn>,
-    all: BTreeMap<u128, Own<P>>,
+    open_max: usize,
+    rotations: BTreeMap<P, Rotation>,
+    all: BTreeMap<u128, PooledSession<P>>,
 }
 
 impl<P: Copy + Ord> Sessions<P> {
     /// Creates an empty pool. Up to `open_max` sessions are opened for each place before any gets more than the usual
     /// number of writes.
     #[must_use]
-    pub fn new(in_turn_max: usize) -> Self {
+    pub fn new(open_max: usize) -> Self {
         Self {
-            in_turn_max,
-            turns: BTreeMap::new(),
+            open_max,
+            rotations: BTreeMap::new(),
             all: BTreeMap::new(),
         }
     }
 
     /// An identity for a write, if a session has capacity for it. Sessions that are `reopen_ms` old get no more writes.
     pub fn assign(&mut self, place: P, now_ms: u64, reopen_ms: u64) -> Option<Identity> {
-        while let Some(session) = self.turns.get(&place)?.current()
+        while let Some(session) = self.rotations.get(&place)?.current()
             && self
                 .all
                 .get(&session)
-                .is_some_and(|own| own.is_old(now_ms, reopen_ms))
+                .is_some_and(|pooled| pooled.is_old(now_ms, reopen_ms))
         {
             self.close(session);
         }
-        let turn = self.turns.get_mut(&place)?;
-        for _ in 0..turn.sessions.len().min(LOOKED_AT) {
-            let session = turn.current()?;
-            if let Some(own) = self.all.get_mut(&session)
-                && own.numbers.span() < SPAN
-                && !own.is_old(now_ms, reopen_ms)
+        let rotation = self.rotations.get_mut(&place)?;
+        for _ in 0..rotation.sessions.len().min(TRIED_MAX) {
+            let session = rotation.current()?;
+            if let Some(pooled) = self.all.get_mut(&session)
+                && pooled.numbers.span() < SPAN
+                && !pooled.is_old(now_ms, reopen_ms)
             {
-                let seq = own.numbers.begin();
+                let seq = pooled.numbers.begin();
                 return Some(Identity { session, seq });
             }
-            turn.at = (turn.at + 1) % turn.sessions.len();
+            rotation.at = (rotation.at + 1) % rotation.sessions.len();
         }
         None
     }
@@ -126,18 +126,18 @@ impl<P: Copy + Ord> Sessions<P> {
     /// Whether another session may be opened when all are busy.
     #[must_use]
     pub fn may_open(&self, place: P) -> bool {
-        let turn = self.turns.get(&place);
-        turn.is_none_or(|turn| turn.sessions.len() < self.in_turn_max)
+        let rotation = self.rotations.get(&place);
+        rotation.is_none_or(|rotation| rotation.sessions.len() < self.open_max)
     }
 
     /// Like [`Sessions::assign`], for when all sessions are busy: the least busy one gets the write anyway.
     pub fn assign_more(&mut self, place: P, now_ms: u64, reopen_ms: u64) -> Option<Identity> {
         let young = |session: &&u128| {
-            let own = self.all.get(*session);
-            own.is_some_and(|own| !own.is_old(now_ms, reopen_ms))
+            let pooled = self.all.get(*session);
+            pooled.is_some_and(|pooled| !pooled.is_old(now_ms, reopen_ms))
         };
-        let span_of = |session: &&u128| self.all.get(*session).map_or(0, |own| own.numbers.span());
-        let sessions = self.turns.get(&place)?.sessions.iter();
+        let span_of = |session: &&u128| self.all.get(*session).map_or(0, |pooled| pooled.numbers.span());
+        let sessions = self.rotations.get(&place)?.sessions.iter();
         let session = *sessions.filter(young).min_by_key(span_of)?;
         let numbers = &mut self.all.get_mut(&session)?.numbers;
         let seq = (numbers.span() < SPAN_MAX).then(|| numbers.begin())?;
@@ -146,29 +146,29 @@ impl<P: Copy + Ord> Sessions<P> {
 
     /// Adds a newly opened session to the pool.
     pub fn open(&mut self, place: P, session: u128, now_ms: u64) {
-        let own = Own {
+        let pooled = PooledSession {
             place,
             opened_ms: now_ms,
             numbers: Numbers::default(),
             is_closed: false,
         };
-        if self.all.insert(session, own).is_none() {
-            let turn = self.turns.entry(place).or_default();
-            turn.sessions.insert(turn.at, session);
+        if self.all.insert(session, pooled).is_none() {
+            let rotation = self.rotations.entry(place).or_default();
+            rotation.sessions.insert(rotation.at, session);
         }
     }
 
     /// The lowest sequence number whose answer is still needed, to be sent with `write`.
     #[must_use]
     pub fn lowest(&self, write: Identity) -> u64 {
-        let own = self.all.get(&write.session);
-        own.map_or(write.seq, |own| own.numbers.lowest(write.seq))
+        let pooled = self.all.get(&write.session);
+        pooled.map_or(write.seq, |pooled| pooled.numbers.lowest(write.seq))
     }
 
     /// Nobody waits for this write any more.
     pub fn end(&mut self, write: Identity) {
-        if let Some(own) = self.all.get_mut(&write.session) {
-            own.numbers.end(write.seq);
+        if let Some(pooled) = self.all.get_mut(&write.session) {
+            pooled.numbers.end(write.seq);
             self.forget_ended(write.session);
         }
     }
@@ -176,8 +176,8 @@ impl<P: Copy + Ord> Sessions<P> {
     /// Ends a write whose outcome is unknown. Its session is closed, so that no later write can acknowledge the answer
     /// before somebody asks for it.
     pub fn end_unsettled(&mut self, write: Identity) {
-        if let Some(own) = self.all.get_mut(&write.session) {
-            own.numbers.end_unsettled(write.seq);
+        if let Some(pooled) = self.all.get_mut(&write.session) {
+            pooled.numbers.end_unsettled(write.seq);
             self.close(write.session);
         }
     }
@@ -201,31 +201,31 @@ impl<P: Copy + Ord> Sessions<P> {
     }
 
     fn close(&mut self, session: u128) {
-        let Some(own) = self.all.get_mut(&session) else {
+        let Some(pooled) = self.all.get_mut(&session) else {
             return;
         };
-        own.is_closed = true;
-        if let Some(turn) = self.turns.get_mut(&own.place) {
-            turn.remove(session);
+        pooled.is_closed = true;
+        if let Some(rotation) = self.rotations.get_mut(&pooled.place) {
+            rotation.remove(session);
         }
         self.forget_ended(session);
     }
 
     fn forget_ended(&mut self, session: u128) {
-        let own = self.all.get(&session);
-        if own.is_some_and(|own| own.is_closed && own.numbers.is_idle()) {
+        let pooled = self.all.get(&session);
+        if pooled.is_some_and(|pooled| pooled.is_closed && pooled.numbers.is_idle()) {
             self.all.remove(&session);
         }
     }
 }
 
-impl<P> Own<P> {
+impl<P> PooledSession<P> {
     fn is_old(&self, now_ms: u64, reopen_ms: u64) -> bool {
         self.opened_ms.saturating_add(reopen_ms) <= now_ms
     }
 }
 
-impl Turn {
+impl Rotation {
     fn current(&self) -> Option<u128> {
         self.sessions.get(self.at).copied()
     }
@@ -259,8 +259,8 @@ mod tests {
     }
 
     impl Client {
-        fn new(in_turn_max: usize) -> Self {
-            let sessions = Sessions::new(in_turn_max);
+        fn new(open_max: usize) -> Self {
+            let sessions = Sessions::new(open_max);
             Self { sessions, opened: 0 }
         }
 
@@ -333,7 +333,7 @@ mod tests {
             client.next(0);
         }
         assert_eq!(client.sessions.len(), 8);
-        let spans = client.sessions.all.values().map(|own| own.numbers.span());
+        let spans = client.sessions.all.values().map(|pooled| pooled.numbers.span());
         assert!(spans.max() <= Some(SPAN + 101));
     }
 

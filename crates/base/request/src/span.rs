@@ -277,8 +277,8 @@ impl Span {
 
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(whole) = self.as_unsplittable() {
-            return write!(f, "{whole}");
+        if let Some(unsplittable) = self.as_unsplittable() {
+            return write!(f, "{unsplittable}");
         }
         let Some(space) = self.key_space() else {
             return write!(f, "slots {:?}", self.slots());

@@ -93,14 +93,14 @@ impl UnsplittableSet {
 
     /// The set with this key space added.
     #[must_use]
-    pub fn with(self, whole: Unsplittable) -> Self {
-        Self(self.0 | Self::bit(whole))
+    pub fn with(self, unsplittable: Unsplittable) -> Self {
+        Self(self.0 | Self::bit(unsplittable))
     }
 
     /// Whether the set contains this key space.
     #[must_use]
-    pub fn contains(self, whole: Unsplittable) -> bool {
-        self.0 & Self::bit(whole) != 0
+    pub fn contains(self, unsplittable: Unsplittable) -> bool {
+        self.0 & Self::bit(unsplittable) != 0
     }
 
     /// The databases among them, in order.
@@ -108,8 +108,8 @@ impl UnsplittableSet {
         (1..DATABASES).filter(move |database| self.contains(Unsplittable::Database(*database)))
     }
 
-    fn bit(whole: Unsplittable) -> u16 {
-        1_u16.unbounded_shl((whole.slot() - COORDINATOR_SLOT).into())
+    fn bit(unsplittable: Unsplittable) -> u16 {
+        1_u16.unbounded_shl((unsplittable.slot() - COORDINATOR_SLOT).into())
     }
 }
 
@@ -142,15 +142,15 @@ impl OnDemand {
     #[must_use]
     pub fn span(self) -> Span {
         match self {
-            Self::Unsplittable(whole) => whole.span(),
+            Self::Unsplittable(unsplittable) => unsplittable.span(),
             Self::Ordered(space) => Span::whole(space),
         }
     }
 }
 
 impl From<Unsplittable> for OnDemand {
-    fn from(whole: Unsplittable) -> Self {
-        Self::Unsplittable(whole)
+    fn from(unsplittable: Unsplittable) -> Self {
+        Self::Unsplittable(unsplittable)
     }
 }
 
@@ -163,7 +163,7 @@ impl From<KeySpace> for OnDemand {
 impl fmt::Display for OnDemand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unsplittable(whole) => whole.fmt(f),
+            Self::Unsplittable(unsplittable) => unsplittable.fmt(f),
             Self::Ordered(space) => space.fmt(f),
         }
     }

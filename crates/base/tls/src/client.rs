@@ -30,7 +30,7 @@ impl ClientFiles {
     /// If a file cannot be used. The error names it.
     pub fn load(&self) -> io::Result<Arc<ClientConfig>> {
         let trusted: Arc<dyn ServerCertVerifier> = match &self.authority {
-            Some(path) => Arc::new(Given {
+            Some(path) => Arc::new(GivenAuthorities {
                 signed: verifier(files::authorities(path)?)?,
                 authorities: files::certificates(path)?,
             }),
@@ -77,12 +77,12 @@ pub(crate) fn verifier(roots: RootCertStore) -> io::Result<Arc<WebPkiServerVerif
 /// A verifier that trusts certificates signed by the given authorities. It also accepts an authority's own certificate
 /// as the server's, as with a self-signed one from `openssl req -x509`.
 #[derive(Debug)]
-struct Given {
+struct GivenAuthorities {
     signed: Arc<WebPkiServerVerifier>,
     authorities: Vec<CertificateDer<'static>>,
 }
 
-impl ServerCertVerifier for Given {
+impl ServerCertVerifier for GivenAuthorities {
     fn verify_server_cert(
         &self,
         own: &CertificateDer<'_>,

@@ -211,14 +211,14 @@ wire! {
         UnknownShard = 116,
         /// The split slot is outside the shard, or is its first slot.
         #[error(
-            "ERR the shard cannot be split there; the slot must lie inside the shard and behind its first one"
+            "ERR the shard cannot be split there; choose one of the shard's slots other than its first"
         )]
         SlotNotInside = 73,
         /// The ids for the new shard or its replicas are in use, or their number is wrong.
         #[error("ERR the new shard needs an id of its own and one for each of its replicas")]
         WrongIds = 74,
         /// The shard has changed since the command was made.
-        #[error("BUSY the shard has changed meanwhile; look at it and send the command again")]
+        #[error("BUSY the shard has changed meanwhile; check its state and send the command again")]
         ShardChanged = 75,
         /// A split of the shard is under way.
         #[error("BUSY a split of the shard is under way")]

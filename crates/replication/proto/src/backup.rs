@@ -12,7 +12,7 @@ use quorate_storage::{ClusterId, ShardId};
 
 use crate::codec::{AtMost, DecodeError, Fixed, Wire, wire};
 use crate::feature::Feature;
-use crate::messages::Row;
+use crate::messages::Sequence;
 
 /// The first bytes of a backup.
 pub const BACKUP_MAGIC: &[u8; 12] = b"QUORATE-BAK\n";
@@ -143,7 +143,7 @@ impl Record {
 
     /// Decodes consecutive records. Their byte strings are slices of `source`.
     pub fn decode_all(source: Bytes) -> impl Iterator<Item = Result<Self, DecodeError>> {
-        let mut row = Row { source, at: 0 };
+        let mut row = Sequence { source, at: 0 };
         std::iter::from_fn(move || row.next("record"))
     }
 

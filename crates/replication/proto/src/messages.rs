@@ -8,12 +8,12 @@ use crate::{NodeMessage, PeerMessage};
 
 /// A cursor over consecutive encoded values.
 #[derive(Clone, Debug)]
-pub(crate) struct Row {
+pub(crate) struct Sequence {
     pub(crate) source: Bytes,
     pub(crate) at: usize,
 }
 
-impl Row {
+impl Sequence {
     /// The next value; `None` at the end, and after an error.
     pub(crate) fn next<T: Wire>(&mut self, what: &'static str) -> Option<Result<T, DecodeError>> {
         if self.at >= self.source.len() {
@@ -49,13 +49,13 @@ macro_rules! messages {
             /// Decodes consecutive messages.
             #[must_use]
             pub fn decode_all(source: Bytes) -> $messages {
-                $messages(Row { source, at: 0 })
+                $messages(Sequence { source, at: 0 })
             }
         }
 
         /// The messages in a buffer, in order. After an error there are no more.
         #[derive(Clone, Debug)]
-        pub struct $messages(Row);
+        pub struct $messages(Sequence);
 
         impl Iterator for $messages {
             type Item = Result<$message, DecodeError>;
@@ -79,12 +79,12 @@ pub fn encode_pair(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
 /// Reads pairs written by [`encode_pair`]; keys and values are slices of `source`.
 #[must_use]
 pub fn decode_pairs(source: Bytes) -> Pairs {
-    Pairs(Row { source, at: 0 })
+    Pairs(Sequence { source, at: 0 })
 }
 
 /// The pairs in a buffer, in order. After an error there are no more.
 #[derive(Clone, Debug)]
-pub struct Pairs(Row);
+pub struct Pairs(Sequence);
 
 impl Iterator for Pairs {
     type Item = Result<(Bytes, Bytes), DecodeError>;
@@ -101,6 +101,6 @@ pub fn encode_element(out: &mut Vec<u8>, element: &[u8]) {
 
 /// Decodes consecutive elements written by [`encode_element`]. They are slices of `source`.
 pub fn decode_elements(source: Bytes) -> impl Iterator<Item = Result<Bytes, DecodeError>> {
-    let mut row = Row { source, at: 0 };
+    let mut row = Sequence { source, at: 0 };
     std::iter::from_fn(move || row.next("element"))
 }

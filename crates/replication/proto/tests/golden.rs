@@ -9,7 +9,7 @@ use bytes::Bytes;
 use quorate_proto::*;
 
 use crate::common::forms::piece;
-use crate::common::holds::{COORDINATOR_MESSAGES, HOLD_MESSAGES};
+use crate::common::locks::{COORDINATOR_MESSAGES, LOCK_MESSAGES};
 use crate::common::ordered::{MESSAGES, PIECES};
 use crate::common::{
     BODIES, CONTROL_COMMANDS, CONTROL_QUERIES, Gen, NODE_MESSAGES, OPS, OUTCOMES, QUERIES, QUEUE_MESSAGES,
@@ -375,7 +375,7 @@ fn coordinator() {
 #[test]
 fn holds() {
     let mut g = Gen::new(41);
-    let cases = peer_cases((0..HOLD_MESSAGES).map(|kind| (format!("hold {kind}"), g.hold_message(kind))));
+    let cases = peer_cases((0..LOCK_MESSAGES).map(|kind| (format!("hold {kind}"), g.lock_message(kind))));
     check("holds.hex", &cases, decode_peer);
 }
 

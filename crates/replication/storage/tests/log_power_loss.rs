@@ -150,7 +150,7 @@ impl Run {
             }
             match RaftLog::open(self.disk.clone(), identity(), self.options.clone()) {
                 Ok((log, recovered)) => {
-                    self.judge(&model_of(&recovered));
+                    self.check_recovered(&model_of(&recovered));
                     return log;
                 }
                 Err(OpenError::Io { .. }) if fault < 3 => {
@@ -162,7 +162,7 @@ impl Run {
         }
     }
 
-    fn judge(&mut self, recovered: &Model) {
+    fn check_recovered(&mut self, recovered: &Model) {
         // The newest one: batches without effect leave equal states.
         let Some(at) = self.states.iter().rposition(|state| state == recovered) else {
             let expected: Vec<String> = self.states[self.synced..].iter().map(describe).collect();

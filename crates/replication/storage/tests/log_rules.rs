@@ -142,7 +142,7 @@ fn p3_torn_tail_is_cut_and_nobody_is_quarantined() {
     );
     assert_eq!(quarantined(&recovered), [0; 0]);
     assert!(!recovered.unlisted_quarantined);
-    let note = format!("{name}: torn tail: 2 frames from offset {torn} on were not synced and are void");
+    let note = format!("{name}: torn tail: 2 frames from offset {torn} on were not synced and are discarded");
     assert_eq!(recovered.notes, [note]);
 }
 

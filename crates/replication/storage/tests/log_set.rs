@@ -161,7 +161,7 @@ fn without_room_for_new_logs_the_old_ones_stay() {
     let found = held(logs);
     assert_eq!(model_of(&found), model);
     assert!(
-        found.notes[0].starts_with("no room for the logs of 4 workers"),
+        found.notes[0].starts_with("not enough disk space for the logs of 4 workers"),
         "{:?}",
         found.notes
     );

@@ -6,7 +6,7 @@ use quorate_storage::{Identity, Incarnation, StoreId};
 
 use crate::Channel;
 use crate::greeting::{Hello, Refusal, RefusalCode};
-use crate::inquiry::UNBORN;
+use crate::inquiry::UNFORMATTED;
 
 /// The incarnation that each store id is bound to, as learned at first contact.
 pub(crate) type Bindings = BTreeMap<StoreId, Incarnation>;
@@ -73,7 +73,7 @@ pub(crate) fn check(
         _ => {}
     }
     match bindings.get(&store) {
-        Some(&known) if theirs.incarnation == UNBORN => {
+        Some(&known) if theirs.incarnation == UNFORMATTED => {
             let reason = format!(
                 "store {store} is known here as incarnation {known} of cluster {}: it was formatted before, and a \
                  store never comes back under its old id",
@@ -90,7 +90,7 @@ pub(crate) fn check(
             refuse(RefusalCode::Incarnation, reason)
         }
         // A node that is not formatted yet may dial any store (see `inquiry`).
-        _ if dialed.is_none() && store < own.store && theirs.incarnation != UNBORN => {
+        _ if dialed.is_none() && store < own.store && theirs.incarnation != UNFORMATTED => {
             let reason = format!(
                 "wrong direction: store {} dials store {store}, not the reverse",
                 own.store
@@ -105,7 +105,7 @@ pub(crate) fn check(
 /// other side is not the store that it should be: a wrong address must not stop a healthy node.
 pub(crate) fn fatal(bindings: &Bindings, dialed: Option<StoreId>, refusal: &Refusal) -> bool {
     let identity = matches!(refusal.code, RefusalCode::Cluster | RefusalCode::Incarnation);
-    let stranger = [Some(refusal.by.store), dialed]
+    let is_other_store = [Some(refusal.by.store), dialed]
         .into_iter()
         .flatten()
         .any(|store| {
@@ -113,7 +113,7 @@ pub(crate) fn fatal(bindings: &Bindings, dialed: Option<StoreId>, refusal: &Refu
                 .get(&store)
                 .is_some_and(|&known| known != refusal.by.incarnation)
         });
-    identity && !stranger
+    identity && !is_other_store
 }
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ pub(crate) enum Close {
     Overflow(usize),
     #[error("a newer connection took its place")]
     Replaced,
-    #[error("this node has other settings to tell")]
+    #[error("this node's settings changed, which requires a new handshake")]
     Outdated,
     #[error("on the connection of a worker: {0}")]
     WorkerLink(String),

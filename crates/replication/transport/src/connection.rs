@@ -50,7 +50,7 @@ pub(crate) enum Phase {
     /// The dialer has the other side's hello and versions. It accepts once all worker links are ready.
     AwaitWorkerLinks(Box<Hello>, (u16, u16)),
     /// A worker link on which both sides have sent their hello. It is not read until its channel is up.
-    Resting,
+    Parked,
     /// Frames go both ways.
     Up {
         /// The peer.

@@ -31,7 +31,7 @@ pub(crate) struct Header {
 pub(crate) enum FrameError {
     #[error("checksum of the frame header is wrong")]
     HeaderChecksum,
-    #[error("frame of {length} bytes, the most is {max}")]
+    #[error("frame of {length} bytes, the limit is {max}")]
     TooLong { length: usize, max: usize },
     #[error("checksum of the frame is wrong")]
     Checksum,

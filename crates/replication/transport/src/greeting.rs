@@ -107,7 +107,7 @@ pub(crate) enum GreetingError {
         "the other side speaks TLS, and this connection does not: all nodes need --cluster-secret-file or --tls-ca"
     )]
     Encrypted,
-    #[error("handshake of {0} bytes, the most is {BODY_BYTES_MAX}")]
+    #[error("handshake of {0} bytes, the limit is {BODY_BYTES_MAX}")]
     TooLong(usize),
     #[error("checksum of the handshake is wrong")]
     Checksum,

@@ -37,11 +37,11 @@ pub(crate) enum ReadEnd {
 impl Inbox {
     /// Reads from `source` once. `wanted` is the total number of bytes that the caller is known to need.
     pub(crate) fn read_from(&mut self, source: &mut impl Read, wanted: usize) -> io::Result<ReadEnd> {
-        self.make_room(wanted);
-        let room = &mut self.buffer[self.filled..];
-        let length = room.len();
+        self.ensure_space(wanted);
+        let free = &mut self.buffer[self.filled..];
+        let length = free.len();
         loop {
-            return match source.read(room) {
+            return match source.read(free) {
                 Ok(0) => Ok(ReadEnd::Eof),
                 Ok(n) => {
                     self.filled += n;
@@ -102,7 +102,7 @@ impl Inbox {
         }
     }
 
-    fn make_room(&mut self, wanted: usize) {
+    fn ensure_space(&mut self, wanted: usize) {
         let missing = wanted.saturating_sub(self.filled);
         if self.buffer.len() - self.filled >= missing.max(SPARE_BYTES_MIN) {
             return;
@@ -127,12 +127,12 @@ mod tests {
     struct Pieces(Vec<u8>, usize);
 
     impl Read for Pieces {
-        fn read(&mut self, room: &mut [u8]) -> io::Result<usize> {
-            let n = self.1.min(self.0.len()).min(room.len());
+        fn read(&mut self, free: &mut [u8]) -> io::Result<usize> {
+            let n = self.1.min(self.0.len()).min(free.len());
             if n == 0 {
                 return Err(ErrorKind::WouldBlock.into());
             }
-            room[..n].copy_from_slice(&self.0[..n]);
+            free[..n].copy_from_slice(&self.0[..n]);
             self.0.drain(..n);
             Ok(n)
         }

@@ -15,7 +15,7 @@ use crate::Channel;
 use crate::greeting::{Greeting, GreetingBody, Hello, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
 
 /// The incarnation of a store that is not formatted yet. No real incarnation has this value.
-pub(crate) const UNBORN: Incarnation = Incarnation(0);
+pub(crate) const UNFORMATTED: Incarnation = Incarnation(0);
 
 /// A peer's answer.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -70,7 +70,7 @@ pub fn inquire_with(
         identity: Identity {
             cluster,
             store: own,
-            incarnation: UNBORN,
+            incarnation: UNFORMATTED,
         },
         process: 0,
         target,

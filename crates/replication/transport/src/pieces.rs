@@ -280,8 +280,8 @@ mod tests {
         for (bad, words) in [
             (Bytes::from_static(b"1234567"), "empty"),
             (piece(1, 5, 0), "empty"),
-            (piece(1, 91, 10), "101 bytes, the most is 100"),
-            (piece(1, u32::MAX, 10), "the most is 100"),
+            (piece(1, 91, 10), "101 bytes, the limit is 100"),
+            (piece(1, u32::MAX, 10), "the limit is 100"),
         ] {
             let error = incoming.take(bad, 100).unwrap_err().to_string();
             assert!(error.contains(words), "{error}");

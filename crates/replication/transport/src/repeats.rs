@@ -15,7 +15,7 @@ const KEPT_MAX: usize = 256;
 
 /// Identifies a problem: the log message, the peer and the reason.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Trouble {
+pub(crate) struct Problem {
     /// The text in the log.
     pub(crate) what: &'static str,
     /// The other side, if it is known.
@@ -34,7 +34,7 @@ struct Times {
 /// A problem that has ended.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Ended {
-    pub(crate) trouble: Trouble,
+    pub(crate) problem: Problem,
     /// How often it occurred, the first time included.
     pub(crate) times: u64,
     /// Between the first time and the last.
@@ -44,12 +44,12 @@ pub(crate) struct Ended {
 /// Counts problems that repeat themselves.
 #[derive(Default)]
 pub(crate) struct Repeats {
-    kept: BTreeMap<Trouble, Times>,
+    kept: BTreeMap<Problem, Times>,
 }
 
 impl Repeats {
     /// Whether to log this problem, because it has not occurred lately.
-    pub(crate) fn is_news(
+    pub(crate) fn should_log(
         &mut self,
         now_us: u64,
         what: &'static str,
@@ -57,13 +57,13 @@ impl Repeats {
         channel: Option<Channel>,
         reason: &dyn Display,
     ) -> bool {
-        let trouble = Trouble {
+        let problem = Problem {
             what,
             store,
             channel,
             reason: reason.to_string(),
         };
-        if let Some(times) = self.kept.get_mut(&trouble) {
+        if let Some(times) = self.kept.get_mut(&problem) {
             times.last_us = now_us;
             times.count += 1;
             return false;
@@ -76,18 +76,18 @@ impl Repeats {
             last_us: now_us,
             count: 1,
         };
-        self.kept.insert(trouble, times);
+        self.kept.insert(problem, times);
         true
     }
 
     /// Forgets problems that have ended, and returns those that occurred more than once.
     pub(crate) fn take_ended(&mut self, now_us: u64) -> Vec<Ended> {
         let mut ended = Vec::new();
-        self.kept.retain(|trouble, times| {
+        self.kept.retain(|problem, times| {
             let goes_on = now_us.saturating_sub(times.last_us) < QUIET_US;
             if !goes_on && times.count > 1 {
                 ended.push(Ended {
-                    trouble: trouble.clone(),
+                    problem: problem.clone(),
                     times: times.count,
                     seconds: (times.last_us - times.first_us) / 1_000_000,
                 });
@@ -106,7 +106,7 @@ mod tests {
     fn what_repeats_itself_is_told_once_and_once_more_at_its_end() {
         let mut repeats = Repeats::default();
         let lost = |repeats: &mut Repeats, second: u64, reason: &str| {
-            repeats.is_news(
+            repeats.should_log(
                 second * 1_000_000,
                 "lost",
                 Some(StoreId(2)),
@@ -126,7 +126,7 @@ mod tests {
         let ended = repeats.take_ended(70_000_000);
         let reasons: Vec<_> = ended
             .iter()
-            .map(|e| (&e.trouble.reason[..], e.times, e.seconds))
+            .map(|e| (&e.problem.reason[..], e.times, e.seconds))
             .collect();
         assert_eq!(reasons, [("reset", 60, 59)]);
         assert_eq!(
@@ -141,7 +141,7 @@ mod tests {
     fn reasons_from_outside_take_no_more_memory_than_that() {
         let mut repeats = Repeats::default();
         let told = (0..10_000)
-            .filter(|n| repeats.is_news(0, "refused", None, None, n))
+            .filter(|n| repeats.should_log(0, "refused", None, None, n))
             .count();
         assert_eq!((told, repeats.kept.len()), (KEPT_MAX, KEPT_MAX));
     }

@@ -32,7 +32,7 @@ impl WorkerLink {
         self.number
     }
 
-    fn tell(&self, link: u64, what: Result<PeerMessage, String>) -> WorkerLinkEvent {
+    fn event(&self, link: u64, what: Result<PeerMessage, String>) -> WorkerLinkEvent {
         WorkerLinkEvent {
             store: self.store,
             link,
@@ -42,14 +42,14 @@ impl WorkerLink {
     }
 
     /// Reads until the socket is empty, or up to `READ_BYTES_MAX`.
-    fn read(&mut self, link: u64, is_ending: bool, around: &mut Around) -> Result<(), Close> {
+    fn read(&mut self, link: u64, is_ending: bool, context: &mut Context) -> Result<(), Close> {
         let (store, number, mut total) = (self.store, self.number, 0);
         loop {
-            let end = self.connection.read(self.frame_bytes_max, &mut around.stats)?;
+            let end = self.connection.read(self.frame_bytes_max, &mut context.stats)?;
             // Even if nothing was read: some bytes may have arrived with the handshake.
             self.connection
-                .take_messages(self.frame_bytes_max, &mut around.stats, |message| {
-                    around.events.push(WorkerLinkEvent {
+                .take_messages(self.frame_bytes_max, &mut context.stats, |message| {
+                    context.events.push(WorkerLinkEvent {
                         store,
                         link,
                         number,
@@ -61,30 +61,30 @@ impl WorkerLink {
                 ReadEnd::Eof => return Err(Close::Eof),
                 ReadEnd::Full(bytes) | ReadEnd::Short(bytes) => total += bytes,
             }
-            self.connection.heard_us = around.now_us;
+            self.connection.heard_us = context.now_us;
             if matches!(end, ReadEnd::Short(_)) && !is_ending {
                 return Ok(());
             }
             if total >= READ_BYTES_MAX {
-                return Ok(self.connection.report_again(&around.registry)?);
+                return Ok(self.connection.report_again(&context.registry)?);
             }
         }
     }
 
-    fn write(&mut self, around: &mut Around) -> Result<(), Close> {
+    fn write(&mut self, context: &mut Context) -> Result<(), Close> {
         if self.connection.overflowed {
             return Err(Close::Overflow(PENDING_BYTES_MAX));
         }
         Ok(self
             .connection
-            .write(&around.registry, around.now_us, &mut around.stats)?)
+            .write(&context.registry, context.now_us, &mut context.stats)?)
     }
 
-    fn work(&mut self, link: u64, event: &Event, around: &mut Around) -> Result<(), Close> {
-        self.read(link, event.is_read_closed() || event.is_error(), around)?;
+    fn work(&mut self, link: u64, event: &Event, context: &mut Context) -> Result<(), Close> {
+        self.read(link, event.is_read_closed() || event.is_error(), context)?;
         if event.is_writable() {
             self.connection.unblock()?;
-            self.write(around)?;
+            self.write(context)?;
         }
         Ok(())
     }
@@ -110,22 +110,22 @@ pub struct WorkerLinks {
     /// Tokens are not reused, so a late event finds nothing.
     next_token: usize,
     timer_us: u64,
-    around: Around,
+    context: Context,
 }
 
 /// The state shared by all worker links of a thread.
-struct Around {
+struct Context {
     registry: Registry,
     now_us: u64,
     stats: PeerStats,
     events: Vec<WorkerLinkEvent>,
 }
 
-impl Around {
+impl Context {
     /// Reports a failure. Returns whether the worker link stays.
     fn survives(&mut self, link: u64, worker_link: &WorkerLink, result: Result<(), Close>) -> bool {
         let Err(reason) = result else { return true };
-        self.events.push(worker_link.tell(link, Err(reason.to_string())));
+        self.events.push(worker_link.event(link, Err(reason.to_string())));
         false
     }
 }
@@ -138,7 +138,7 @@ impl WorkerLinks {
             all: BTreeMap::new(),
             next_token: first_token,
             timer_us: 0,
-            around: Around {
+            context: Context {
                 registry,
                 now_us: 0,
                 stats: PeerStats::default(),
@@ -155,9 +155,9 @@ impl WorkerLinks {
         self.all.remove(&place);
         let result = worker_link
             .connection
-            .register(&self.around.registry, token, now_us);
+            .register(&self.context.registry, token, now_us);
         if self
-            .around
+            .context
             .survives(link, &worker_link, result.map_err(Close::from))
         {
             self.all.insert(place, (link, worker_link));
@@ -166,14 +166,14 @@ impl WorkerLinks {
 
     /// Handles a readiness event.
     pub fn on_event(&mut self, event: &Event, now_us: u64) {
-        let around = &mut self.around;
-        around.now_us = now_us;
+        let context = &mut self.context;
+        context.now_us = now_us;
         self.all.retain(|_, (link, worker_link)| {
             if worker_link.connection.token != event.token() {
                 return true;
             }
-            let result = worker_link.work(*link, event, around);
-            around.survives(*link, worker_link, result)
+            let result = worker_link.work(*link, event, context);
+            context.survives(*link, worker_link, result)
         });
     }
 
@@ -181,16 +181,16 @@ impl WorkerLinks {
     /// store.
     pub fn on_timer(&mut self, now_us: u64, current: impl Fn(StoreId) -> Option<u64>) {
         let was_paused = now_us.saturating_sub(std::mem::replace(&mut self.timer_us, now_us)) >= PAUSE_US_MIN;
-        let around = &mut self.around;
-        around.now_us = now_us;
+        let context = &mut self.context;
+        context.now_us = now_us;
         self.all
             .retain(|(store, _), (link, _)| current(*store) == Some(*link));
         self.all.retain(|_, (link, worker_link)| {
             let result = worker_link
                 .connection
                 .keep_alive(now_us, was_paused)
-                .and_then(|()| worker_link.write(around));
-            around.survives(*link, worker_link, result)
+                .and_then(|()| worker_link.write(context));
+            context.survives(*link, worker_link, result)
         });
     }
 
@@ -208,21 +208,21 @@ impl WorkerLinks {
             }
         }
         self.all.retain(|_, (link, worker_link)| {
-            let result = worker_link.write(&mut self.around);
-            self.around.survives(*link, worker_link, result)
+            let result = worker_link.write(&mut self.context);
+            self.context.survives(*link, worker_link, result)
         });
     }
 
     /// The events so far, in order. The caller drains them.
     #[inline]
     pub fn events(&mut self) -> &mut Vec<WorkerLinkEvent> {
-        &mut self.around.events
+        &mut self.context.events
     }
 
     /// Bytes read and written since the start.
     #[must_use]
     pub fn bytes(&self) -> (u64, u64) {
-        (self.around.stats.bytes_in, self.around.stats.bytes_out)
+        (self.context.stats.bytes_in, self.context.stats.bytes_out)
     }
 
     /// Frees the buffers that are empty.
@@ -230,6 +230,6 @@ impl WorkerLinks {
         self.all
             .values_mut()
             .for_each(|(_, worker_link)| worker_link.connection.free_buffers());
-        self.around.events.shrink_to_fit();
+        self.context.events.shrink_to_fit();
     }
 }

@@ -175,7 +175,7 @@ fn a_version_that_the_cluster_has_left_is_refused() {
 }
 
 #[test]
-fn strangers_are_shown_the_door() {
+fn connections_that_are_not_peers_are_closed() {
     let mut net = Net::default();
     let address = net.add(1);
     net.add(2);

@@ -30,7 +30,7 @@ type Batch = Vec<(Bytes, Change)>;
 pub(super) struct Commit<'a, L> {
     link: &'a L,
     start_ts: u64,
-    life: Life,
+    timing: LockTiming,
     /// When the primary key's lock was last taken or extended.
     renewed: Moment,
     /// Sorted.
@@ -39,7 +39,7 @@ pub(super) struct Commit<'a, L> {
 
 /// The timing of a transaction's locks.
 #[derive(Clone, Copy)]
-pub(super) struct Life {
+pub(super) struct LockTiming {
     /// The start of the transaction, from which shards count a lock's TTL.
     pub(super) begun: Moment,
     /// How long a lock outlives the client's last heartbeat.
@@ -58,7 +58,7 @@ impl<'a, L: Link> Commit<'a, L> {
     pub(super) fn new(
         link: &'a L,
         start_ts: u64,
-        life: Life,
+        timing: LockTiming,
         changes: impl IntoIterator<Item = (Bytes, Change)>,
     ) -> Option<Self> {
         let (mut batches, mut filled) = (Vec::<Batch>::new(), 0);
@@ -81,7 +81,7 @@ impl<'a, L: Link> Commit<'a, L> {
         (!batches.is_empty()).then_some(Self {
             link,
             start_ts,
-            life,
+            timing,
             renewed: link.now(),
             batches,
         })
@@ -185,7 +185,7 @@ impl<'a, L: Link> Commit<'a, L> {
     /// Extends the primary key's lock once a third of its TTL has passed. Others decide by that lock alone whether the
     /// transaction is alive.
     async fn keep_alive(&mut self) -> Result<(), Error> {
-        if self.link.now() - self.renewed < self.life.ttl / 3 {
+        if self.link.now() - self.renewed < self.timing.ttl / 3 {
             return Ok(());
         }
         self.renewed = self.link.now();
@@ -199,7 +199,10 @@ impl<'a, L: Link> Commit<'a, L> {
 
     /// The TTL for a lock that is taken or extended now.
     fn ttl_ms(&self) -> u64 {
-        let ttl = self.life.ttl.saturating_add(self.link.now() - self.life.begun);
+        let ttl = self
+            .timing
+            .ttl
+            .saturating_add(self.link.now() - self.timing.begun);
         u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)
     }
 
@@ -274,12 +277,12 @@ mod tests {
                 calls: Mutex::default(),
                 heartbeat,
             };
-            let life = Life {
+            let timing = LockTiming {
                 begun: Moment::ZERO,
                 ttl: Duration::from_secs(3),
             };
             let changes = ["a", "b", "c"].map(|key| (key.into(), Change::Put(vec![0; BATCH_BYTES].into())));
-            let commit = std::pin::pin!(Commit::new(&link, 5, life, changes).unwrap().run());
+            let commit = std::pin::pin!(Commit::new(&link, 5, timing, changes).unwrap().run());
             assert_eq!(
                 commit.poll(&mut Context::from_waker(Waker::noop())),
                 Poll::Ready(result)

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::commit::{Change, Commit, Life};
+use super::commit::{Change, Commit, LockTiming};
 use super::range::Page;
 use super::{Link, Pair, Range, Retries, has_code, locks, number, owned, timestamp, txn_command};
 use crate::resp::Reply;
@@ -206,11 +206,11 @@ impl<L: Link> Transaction<L> {
     /// [`Error::Unknown`] with [`Reason::Undecided`] if it may have committed; [`Txn::settle`] finds out. After any other
     /// error, such as [`Error::NotApplied`] with [`Reason::Conflict`], none of its writes is ever visible.
     pub async fn commit(self) -> Result<u64, Error> {
-        let life = Life {
+        let timing = LockTiming {
             begun: self.begun,
             ttl: self.txn.lock_ttl,
         };
-        match Commit::new(&self.txn.link, self.start_ts, life, self.changes) {
+        match Commit::new(&self.txn.link, self.start_ts, timing, self.changes) {
             Some(commit) => commit.run().await,
             None => Ok(self.start_ts),
         }

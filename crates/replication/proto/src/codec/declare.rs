@@ -11,7 +11,7 @@ pub(crate) struct Usual;
 
 /// A type with a binary encoding. Some types have a second one, selected by the type parameter, such as
 /// [`Fixed`](super::Fixed).
-pub(crate) trait Wire<Form = Usual>: Sized {
+pub(crate) trait Wire<Encoding = Usual>: Sized {
     /// The minimum encoded size of a value. It bounds how much memory a list's length field can make the decoder
     /// reserve.
     const BYTES_MIN: usize;

@@ -53,6 +53,6 @@ pub enum DecodeProblem {
     #[error("keys out of order")]
     Order,
     /// The input has this many bytes left after the value.
-    #[error("{0} bytes behind the end")]
+    #[error("{0} bytes after the end")]
     Trailing(usize),
 }

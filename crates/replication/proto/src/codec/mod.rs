@@ -15,8 +15,8 @@
 //! Stored values begin with a version byte. Messages do not: the peers' handshake agrees on a protocol version.
 
 mod declare;
+mod encodings;
 mod error;
-mod forms;
 #[cfg(test)]
 pub(crate) mod page;
 mod raft;
@@ -24,8 +24,8 @@ mod reader;
 mod span;
 
 pub(crate) use declare::{Usual, Wire, least, only, wire};
+pub(crate) use encodings::{AtMost, Fixed, bytes_len, ids, put_bytes, put_list, put_varint, varint_len};
 pub use error::{DecodeError, DecodeProblem};
-pub(crate) use forms::{AtMost, Fixed, bytes_len, ids, put_bytes, put_list, put_varint, varint_len};
 #[cfg(test)]
 pub(crate) use page::Page;
 pub(crate) use reader::Reader;

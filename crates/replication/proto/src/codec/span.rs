@@ -20,7 +20,7 @@ impl Wire for OnDemand {
     fn put(&self, out: &mut Vec<u8>) {
         match self {
             Self::Ordered(space) => space.put(out),
-            Self::Unsplittable(whole) => put_varint(out, whole.slot().into()),
+            Self::Unsplittable(unsplittable) => put_varint(out, unsplittable.slot().into()),
         }
     }
 

@@ -216,7 +216,7 @@ pub(crate) const FORMS: &[Form] = &[
         name: "message of a batch",
         generate: |g| {
             let kind = g.next();
-            peer(&g.hold_message(kind))
+            peer(&g.lock_message(kind))
         },
         again: peer_again,
     },

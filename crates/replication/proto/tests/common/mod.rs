@@ -19,7 +19,7 @@ use quorate_storage::{Incarnation, ShardId, StoreId};
 
 mod control;
 pub(crate) mod forms;
-pub(crate) mod holds;
+pub(crate) mod locks;
 pub(crate) mod ordered;
 mod queues;
 mod recovery;

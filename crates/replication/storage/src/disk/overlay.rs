@@ -26,7 +26,7 @@ pub type OverlayFile = Arc<Mutex<Overlaid>>;
 #[derive(Debug, Default)]
 pub struct Overlaid {
     /// The real file, and its length when it was opened.
-    beneath: Option<(File, u64)>,
+    base: Option<(File, u64)>,
     bytes: u64,
     pages: BTreeMap<u64, Vec<u8>>,
 }
@@ -51,7 +51,7 @@ impl OverlayDisk {
             let file = File::open(entry.path())?;
             let bytes = file.metadata()?.len();
             let overlaid = Overlaid {
-                beneath: Some((file, bytes)),
+                base: Some((file, bytes)),
                 bytes,
                 pages: BTreeMap::new(),
             };
@@ -75,7 +75,7 @@ impl Overlaid {
             return Ok(page.clone());
         }
         let mut page = vec![0; PAGE_BYTES as usize];
-        if let Some((file, counts)) = &self.beneath {
+        if let Some((file, counts)) = &self.base {
             let start = number * PAGE_BYTES;
             let there = counts.saturating_sub(start).min(PAGE_BYTES) as usize;
             file.read_exact_at(&mut page[..there], start)?;

@@ -18,9 +18,9 @@ use std::time::Duration;
 /// The bytes freed per step, and the pause between steps: at most 100 MiB/s. A step takes about 1 ms, and 0.3 ms even
 /// if it frees almost nothing.
 const STEP_BYTES: u64 = 1 << 20;
-const REST: Duration = Duration::from_millis(10);
+const PAUSE: Duration = Duration::from_millis(10);
 /// How often the thread checks whether the files that it holds have been unlinked.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_EVERY: Duration = Duration::from_millis(100);
 /// The limit on files waiting to be unlinked, and on files queued in the channel. The space of further files is freed
 /// at once.
 const FILES_MAX: usize = 128;
@@ -73,7 +73,7 @@ fn run(handed_over: &Receiver<File>, is_over: &AtomicBool) {
         let next = if files.is_empty() {
             handed_over.recv().map_err(|_| RecvTimeoutError::Disconnected)
         } else {
-            handed_over.recv_timeout(LOOK_EVERY)
+            handed_over.recv_timeout(POLL_EVERY)
         };
         match next {
             Ok(file) => files.push_back(file),
@@ -83,8 +83,8 @@ fn run(handed_over: &Receiver<File>, is_over: &AtomicBool) {
         files.extend(handed_over.try_iter());
         files.drain(..files.len().saturating_sub(FILES_MAX));
         files.retain(|file| {
-            let nameless = file.metadata().ok().filter(|about| about.nlink() == 0);
-            nameless
+            let unlinked = file.metadata().ok().filter(|about| about.nlink() == 0);
+            unlinked
                 .inspect(|about| shrink(file, about.len(), is_over))
                 .is_none()
         });
@@ -98,7 +98,7 @@ fn shrink(file: &File, mut bytes: u64, is_over: &AtomicBool) {
         if file.set_len(bytes).is_err() {
             return;
         }
-        std::thread::sleep(REST);
+        std::thread::sleep(PAUSE);
     }
 }
 
@@ -135,14 +135,14 @@ mod tests {
         let (seen, len) = (file.try_clone().unwrap(), || file.metadata().unwrap().len());
         let shrinker = Shrinker::begin().unwrap();
         shrinker.take(seen);
-        std::thread::sleep(3 * LOOK_EVERY);
+        std::thread::sleep(3 * POLL_EVERY);
         assert_eq!(len(), 3 * STEP_BYTES + 1, "it has a name");
         std::fs::remove_file(&path).unwrap();
         for _ in 0..1_000 {
             if len() == 0 {
                 break;
             }
-            std::thread::sleep(REST);
+            std::thread::sleep(PAUSE);
         }
         assert_eq!(len(), 0);
     }

@@ -97,8 +97,6 @@ struct Inner {
     create_fault: Option<Fault>,
     /// The limit on the total size of all files.
     capacity: u64,
-    /// A second such limit, which `available` does not report.
-    quota: u64,
 }
 
 #[derive(Debug, Default)]
@@ -161,7 +159,6 @@ impl SimDisk {
             sync_fault: None,
             create_fault: None,
             capacity: u64::MAX,
-            quota: u64::MAX,
         };
         Self {
             inner: Arc::new(Mutex::new(inner)),
@@ -225,12 +222,6 @@ impl SimDisk {
     /// Limits the total size of all files (`u64::MAX`: no limit). Existing data stays.
     pub fn set_capacity(&self, bytes: u64) {
         self.lock().capacity = bytes;
-    }
-
-    /// Limits the total size of all files like a user's quota, which `available` does not report (`u64::MAX`: no
-    /// limit).
-    pub fn set_quota(&self, bytes: u64) {
-        self.lock().quota = bytes;
     }
 
     /// Flips one bit of a file, durably.
@@ -309,26 +300,12 @@ impl Inner {
         if self.create_fault == Some(Fault::NoSpace) {
             return 0;
         }
-        self.left_of(self.capacity)
-    }
-
-    /// The bytes that files may still grow by, and the error for exceeding that.
-    fn room(&self) -> (u64, Fault) {
-        let (disk, quota) = (self.available(), self.left_of(self.quota));
-        if quota < disk {
-            (quota, Fault::NoQuota)
-        } else {
-            (disk, Fault::NoSpace)
-        }
-    }
-
-    fn left_of(&self, bytes: u64) -> u64 {
-        if bytes == u64::MAX {
+        if self.capacity == u64::MAX {
             return u64::MAX;
         }
         let files = self.names.values().filter_map(|id| self.files.get(id));
         let used: usize = files.map(|file| file.cache.len()).sum();
-        bytes.saturating_sub(used as u64)
+        self.capacity.saturating_sub(used as u64)
     }
 
     fn check_up(&self) -> io::Result<()> {
@@ -497,11 +474,11 @@ impl Disk for SimDisk {
             grown: true,
             ..FileState::default()
         };
-        let (room, beyond) = inner.room();
-        let fault = inner.create_fault.or((len > room).then_some(beyond));
+        let free = inner.available();
+        let fault = inner.create_fault.or((len > free).then_some(Fault::NoSpace));
         let mut full = len as usize;
         if dies || fault.is_some() {
-            full = inner.rng.below(len.min(room) + 1) as usize;
+            full = inner.rng.below(len.min(free) + 1) as usize;
         }
         file.cache.resize(full, 0);
         let id = inner.next_file;
@@ -517,11 +494,11 @@ impl Disk for SimDisk {
     fn extend(&self, file: &SimFile, len: u64) -> io::Result<()> {
         let mut inner = self.lock();
         let dies = inner.begin_change()?;
-        let (room, beyond) = inner.room();
+        let free = inner.available();
         let grows = len.saturating_sub(inner.files.get(&file.id).map_or(0, |file| file.cache.len()) as u64);
-        let fault = inner.create_fault.or((grows > room).then_some(beyond));
+        let fault = inner.create_fault.or((grows > free).then_some(Fault::NoSpace));
         let by = if dies || fault.is_some() {
-            inner.rng.below(grows.min(room) + 1)
+            inner.rng.below(grows.min(free) + 1)
         } else {
             grows
         };

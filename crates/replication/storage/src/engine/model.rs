@@ -104,17 +104,17 @@ impl ModelDisk {
     /// module describes, and all of that is durable.
     pub fn crash(&self, seed: u64) {
         let mut state = self.lock();
-        let mut dice = Dice(SplitMix64::new(seed));
+        let mut rng = SplitMix64::new(seed);
         let batches = state
             .pending
             .iter()
             .filter(|op| matches!(op, Op::Batch(_)))
             .count() as u64;
         // The two ends are the likeliest to find a mistake, so they get half of the seeds.
-        let kept = match dice.below(4) {
+        let kept = match rng.below(4) {
             0 => 0,
             1 => batches,
-            _ => dice.below(batches + 1),
+            _ => rng.below(batches + 1),
         };
         let pending = std::mem::take(&mut state.pending);
         let mut seen = 0;
@@ -128,10 +128,10 @@ impl ModelDisk {
                 }
                 Op::Load(pairs) => {
                     if seen >= kept {
-                        dice.keep_some(pairs);
+                        keep_some(pairs, &mut rng);
                     }
                 }
-                Op::Drop(keys) => dice.keep_some(keys),
+                Op::Drop(keys) => keep_some(keys, &mut rng),
             }
             op.apply_to(&mut state.durable);
         }
@@ -178,9 +178,9 @@ impl ModelDisk {
     /// Decides whether the next non-blocking read is postponed, and if so, how many pairs a scan yields first.
     fn next_cold(&self) -> Option<usize> {
         let mut state = self.lock();
-        let (one_in, dice) = state.cold.as_mut()?;
+        let (one_in, rng) = state.cold.as_mut()?;
         let pairs_max = if *one_in == 1 { 1 } else { 4 };
-        (dice.below(*one_in) == 0).then(|| dice.below(pairs_max) as usize)
+        (rng.below(*one_in) == 0).then(|| rng.below(pairs_max) as usize)
     }
 
     fn try_get(&self, map: &Map, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
@@ -255,21 +255,12 @@ impl DiskState {
     }
 }
 
-/// The seeded random choices of a crash.
-struct Dice(SplitMix64);
-
-impl Dice {
-    fn below(&mut self, end: u64) -> u64 {
-        self.0.below(end)
-    }
-
-    /// Keeps none, all, or each on the toss of a coin.
-    fn keep_some<T>(&mut self, items: &mut Vec<T>) {
-        match self.below(3) {
-            0 => items.clear(),
-            1 => {}
-            _ => items.retain(|_| self.below(2) == 0),
-        }
+/// Keeps none of the items, all of them, or each with probability one half.
+fn keep_some<T>(items: &mut Vec<T>, rng: &mut SplitMix64) {
+    match rng.below(3) {
+        0 => items.clear(),
+        1 => {}
+        _ => items.retain(|_| rng.below(2) == 0),
     }
 }
 

@@ -42,10 +42,10 @@ impl Entries {
         let Some(start) = entries.peek().map(|entry| entry.index.0) else {
             return;
         };
-        let mut behind = self.split_off(start);
+        let mut after = self.split_off(start);
         self.append(entries);
-        behind.drop_through(self.runs.last().map_or(start, end) - 1);
-        self.runs.append(&mut behind.runs);
+        after.drop_through(self.runs.last().map_or(start, end) - 1);
+        self.runs.append(&mut after.runs);
     }
 
     /// Removes and returns the entries from `index` on.

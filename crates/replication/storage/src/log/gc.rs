@@ -61,7 +61,7 @@ impl<D: Disk> RaftLog<D> {
     pub fn maintain(&mut self) -> Result<bool, LogError> {
         self.check_usable()?;
         let result = self.maintain_step();
-        self.poisoned_by(result)
+        self.poison_on_error(result)
     }
 
     /// Shrinks an idle log: removes the spare files and the buffer that only a busy log needs, and lets
@@ -77,7 +77,7 @@ impl<D: Disk> RaftLog<D> {
         let staying = self.segments.iter().filter(|segment| !self.is_long(segment));
         let in_use = staying.count() + usize::from(self.next.is_some());
         let result = self.pool.trim(FILES_AT_REST.saturating_sub(in_use));
-        self.poisoned_by(result)
+        self.poison_on_error(result)
     }
 
     fn is_long(&self, segment: &Segment<D::File>) -> bool {
@@ -95,7 +95,7 @@ impl<D: Disk> RaftLog<D> {
             return Ok(true);
         }
         // While a large batch is written in steps, the gap before it is reserved for small batches.
-        if self.ahead.is_some() {
+        if self.large_batch.is_some() {
             return Ok(false);
         }
         self.move_oldest()
@@ -304,11 +304,11 @@ fn read_frame<D: Disk>(
     buf: &mut Vec<u8>,
 ) -> Result<(), LogError> {
     let name = segment.name();
-    let room = segment.end - offset;
+    let available = segment.end - offset;
     let read = |buf: &mut Vec<u8>, len: u64| {
         let len = usize::try_from(len)
             .ok()
-            .filter(|_| len <= room)
+            .filter(|_| len <= available)
             .ok_or_else(|| damaged(segment, offset))?;
         buf.resize(len, 0);
         disk.read_at(&segment.file, offset, buf)

@@ -22,12 +22,12 @@ use quorate_raft::{Entry, HardState, Index, ReplicaId, Term};
 use crate::ShardId;
 
 mod adopt;
-mod ahead;
 mod encoder;
 mod entries;
 mod frame;
 mod gc;
 mod index;
+mod large_batch;
 mod op;
 mod pool;
 mod raft_log;

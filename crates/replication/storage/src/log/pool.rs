@@ -134,7 +134,7 @@ impl<D: Disk> Pool<D> {
 
     /// Creates an oversized segment for one large batch. It is not zero-filled, because the batch fills it. Durable on
     /// return.
-    pub(super) fn prepare_bare(&mut self, len: u64) -> Result<Prepared<D::File>, LogError> {
+    pub(super) fn prepare_oversized(&mut self, len: u64) -> Result<Prepared<D::File>, LogError> {
         let sequence = self.next_sequence;
         self.next_sequence += 1;
         let spare = self.create(segment::spare_name(sequence), FRAMES_AT)?;

@@ -4,10 +4,10 @@
 use std::collections::VecDeque;
 use std::io;
 
-use super::ahead::Ahead;
 use super::encoder::Encoder;
 use super::gc::Pass;
 use super::index::{LogIndex, Place};
+use super::large_batch::LargeBatch;
 use super::pool::{Pool, Prepared};
 use super::segment::{self, BEGIN_AT, BEGIN_LEN, Begin, FRAMES_AT, Link, Segment};
 use super::{LogBatch, LogError, LogOp, LogOptions, OpenError, Recovered, recover};
@@ -36,7 +36,7 @@ pub struct RaftLog<D: Disk> {
     pub(super) synced: u64,
     pub(super) encoder: Encoder,
     /// A large batch that is written in steps.
-    pub(super) ahead: Option<Ahead>,
+    pub(super) large_batch: Option<LargeBatch>,
     pub(super) pass: Option<Pass>,
     /// Bytes that callers wrote since the last garbage collection pass began.
     pub(super) written_since_pass: u64,
@@ -67,14 +67,14 @@ impl<D: Disk> RaftLog<D> {
             return Ok(());
         }
         let result = self.write_batch(batch);
-        self.poisoned_by(result)
+        self.poison_on_error(result)
     }
 
     /// Makes all that was written durable. After an error every further call fails (P2).
     pub fn sync(&mut self) -> Result<(), LogError> {
         self.check_usable()?;
         let result = self.sync_current();
-        self.poisoned_by(result)
+        self.poison_on_error(result)
     }
 
     /// Bytes on disk in segments that hold live records, the one that is written to included.
@@ -226,7 +226,7 @@ impl<D: Disk> RaftLog<D> {
         let block_end = end.next_multiple_of(BLOCK_BYTES).min(self.current().len);
         let begins_block = place.offset.next_multiple_of(BLOCK_BYTES) < end;
         // Zeros past the end of the log could overwrite a large batch in progress.
-        let is_filled = begins_block && self.ahead.is_none();
+        let is_filled = begins_block && self.large_batch.is_none();
         self.write_frame_and_zeros(place, if is_filled { block_end - end } else { 0 })
     }
 
@@ -295,7 +295,7 @@ impl<D: Disk> RaftLog<D> {
         })
     }
 
-    pub(super) fn poisoned_by<T>(&mut self, mut result: Result<T, LogError>) -> Result<T, LogError> {
+    pub(super) fn poison_on_error<T>(&mut self, mut result: Result<T, LogError>) -> Result<T, LogError> {
         if let Err(error) = &mut result {
             error.file = self.pool.disk.whole_name(&error.file);
             self.failed = Some((error.file.clone(), error.action));

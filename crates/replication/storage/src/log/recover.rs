@@ -120,7 +120,7 @@ pub(super) fn open<D: Disk>(
         next: None,
         synced,
         encoder: Encoder::default(),
-        ahead: None,
+        large_batch: None,
         pass: None,
         // Allows one garbage collection pass right away, for what earlier processes wrote.
         written_since_pass: u64::MAX,
@@ -323,10 +323,10 @@ fn replay_newest<D: Disk>(
     let copy_whole = synced == 0 || end - FRAMES_AT <= pool.options.segment_bytes / COPIED_WHOLE_PART;
     let copied_from = if copy_whole { FRAMES_AT } else { synced };
     let mut content = Vec::new();
-    let mut void = 0;
+    let mut discarded = 0;
     for piece in pieces {
         match piece {
-            Piece::Frame(frame) if frame.offset >= end => void += 1,
+            Piece::Frame(frame) if frame.offset >= end => discarded += 1,
             Piece::Frame(frame) if frame.offset < copied_from => {
                 replay.frame(&frame, segment.sequence, frame.offset)?;
             }
@@ -340,12 +340,13 @@ fn replay_newest<D: Disk>(
                 segment.holes.push((hole.start, hole.end));
             }
             // A hole with a valid header was a frame. Any other may just be unused space.
-            Piece::Hole(hole) => void += u32::from(hole.shards.is_some()),
+            Piece::Hole(hole) => discarded += u32::from(hole.shards.is_some()),
         }
     }
-    if void > 0 {
-        let note =
-            format!("{name}: torn tail: {void} frames from offset {end} on were not synced and are void");
+    if discarded > 0 {
+        let note = format!(
+            "{name}: torn tail: {discarded} frames from offset {end} on were not synced and are discarded"
+        );
         replay.notes.push(note);
     }
     if copy_whole {

@@ -168,7 +168,7 @@ impl Replay {
             if self.index.has_gap(shard) {
                 let last = self.index.last(shard);
                 self.notes.push(format!(
-                    "shard {shard}: entries behind {last} are missing: quarantined"
+                    "shard {shard}: entries after {last} are missing: quarantined"
                 ));
                 self.index.forget_above(shard, last);
                 self.index.suspect(shard, newest_segment);

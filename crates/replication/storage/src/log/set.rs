@@ -158,7 +158,7 @@ impl<D: Disk> LogSet<D> {
             }
             Err(OpenError::Io { source, .. }) if is_full(&source) => {
                 notes.push(format!(
-                    "no room for the logs of {count} workers: {} as before until the next start",
+                    "not enough disk space for the logs of {count} workers: keeping {} until the next start",
                     self.count
                 ));
                 self.remove_others()?;

@@ -3,9 +3,9 @@
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
 
+mod fjall_upgrade;
 mod lsm;
 mod power;
 mod space;
 #[path = "../support/mod.rs"]
 mod support;
-mod take_over;

@@ -22,16 +22,16 @@ use crate::{Channel, PeerCodec};
 /// The limit on accepted connections that have not finished their handshake. A further one evicts the oldest, so that a
 /// port scanner can neither use up the file descriptors nor keep peers out. It is lowered to an eighth of the open file
 /// limit if that is less.
-const STRANGERS_MAX: usize = 256;
+const HANDSHAKES_MAX: usize = 256;
 /// This store announces itself, at this interval, to every store with a higher id that is not connected. Usually that
 /// store connects first, since it dials about once a second.
-const CALL_US: u64 = 1_500_000;
+const ANNOUNCE_US: u64 = 1_500_000;
 
 /// [`HANDSHAKES_MAX`], lowered to fit the open file limit.
-pub(super) fn strangers_max() -> usize {
+pub(super) fn handshakes_max() -> usize {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     let eighth = limit.and_then(|limit| usize::try_from(limit / 8).ok());
-    eighth.map_or(STRANGERS_MAX, |eighth| eighth.clamp(1, STRANGERS_MAX))
+    eighth.map_or(HANDSHAKES_MAX, |eighth| eighth.clamp(1, HANDSHAKES_MAX))
 }
 
 /// The dialing state of one channel to one store.
@@ -40,7 +40,7 @@ pub(super) struct Dial {
     address: Option<String>,
     /// The address that the store announced, if it differs. It is tried second, since the network may require the
     /// configured one.
-    said: Option<String>,
+    announced: Option<String>,
     /// Whether a connection is being opened or is up.
     busy: bool,
     /// When to try next.
@@ -54,7 +54,7 @@ impl Dial {
     pub(super) fn to(address: &str) -> Dial {
         Dial {
             address: Some(address.to_owned()),
-            said: None,
+            announced: None,
             busy: false,
             due_us: 0,
             attempts: 0,
@@ -69,13 +69,13 @@ impl Dial {
             self.backoff.reset();
             self.attempts = 0;
         }
-        self.said.take_if(|said| said == address);
+        self.announced.take_if(|announced| announced == address);
     }
 
     /// Notes an address that the store has announced, and dials at once.
-    fn hear(&mut self, address: &str) {
-        if self.address.as_deref() != Some(address) && self.said.as_deref() != Some(address) {
-            self.said = Some(address.to_owned());
+    fn on_announcement(&mut self, address: &str) {
+        if self.address.as_deref() != Some(address) && self.announced.as_deref() != Some(address) {
+            self.announced = Some(address.to_owned());
             self.attempts = 0;
         }
         if !self.busy {
@@ -87,29 +87,29 @@ impl Dial {
     /// Notes a successful connection. An address known only from an announcement now counts as configured.
     pub(super) fn arrived(&mut self) {
         if self.address.is_none() {
-            self.address = self.said.take();
+            self.address = self.announced.take();
         }
     }
 
     /// The address for an attempt, counted from 0, and how often that address was tried before.
     fn address_for(&self, attempt: usize) -> (&str, usize) {
-        match (self.address.as_deref(), self.said.as_deref()) {
-            (Some(_), Some(said)) if attempt % 2 == 1 => (said, attempt / 2),
+        match (self.address.as_deref(), self.announced.as_deref()) {
+            (Some(_), Some(announced)) if attempt % 2 == 1 => (announced, attempt / 2),
             (Some(address), Some(_)) => (address, attempt / 2),
-            (address, said) => (address.or(said).unwrap_or_default(), attempt),
+            (address, announced) => (address.or(announced).unwrap_or_default(), attempt),
         }
     }
 }
 
 impl<M: PeerCodec> Peers<M> {
     /// Whether this store only announces itself to `store`, which is the one that dials.
-    pub(super) fn is_called(&self, store: StoreId) -> bool {
+    pub(super) fn only_announces_to(&self, store: StoreId) -> bool {
         store > self.config.identity.store
     }
 
     /// Delays the announcements to stores that are connected, or have not had time to dial yet.
-    fn put_off_calls(&mut self) {
-        let due_us = self.now_us.saturating_add(CALL_US);
+    fn delay_announcements(&mut self) {
+        let due_us = self.now_us.saturating_add(ANNOUNCE_US);
         for (_, links) in self.links.range_mut(self.config.identity.store..) {
             let link = &mut links[Channel::Raft.position()];
             let is_up = link.up.is_some();
@@ -120,30 +120,30 @@ impl<M: PeerCodec> Peers<M> {
     }
 
     /// Handles the announcement of a store that this side dials.
-    pub(super) fn hear_call(&mut self, store: StoreId, address: &str) {
+    pub(super) fn on_announcement(&mut self, store: StoreId, address: &str) {
         for link in self.links.entry(store).or_default() {
             match &mut link.dial {
                 _ if link.up.is_some() => {}
-                Some(dial) => dial.hear(address),
+                Some(dial) => dial.on_announcement(address),
                 None => {
                     let mut dial = Dial::to(address);
-                    dial.said = dial.address.take();
+                    dial.announced = dial.address.take();
                     link.dial = Some(dial);
                 }
             }
         }
-        let what = "a peer says where it is";
+        let what = "a peer announced its address";
         if self
             .repeats
-            .is_news(self.now_us, what, Some(store), None, &address)
+            .should_log(self.now_us, what, Some(store), None, &address)
         {
-            tracing::info!(%store, address, "a peer says where it is");
+            tracing::info!(%store, address, "a peer announced its address");
         }
     }
 
     /// Dials the peers that are due.
     pub(super) fn dial_due(&mut self) {
-        self.put_off_calls();
+        self.delay_announcements();
         let due: Vec<(StoreId, Channel)> = self
             .links
             .iter()
@@ -161,7 +161,7 @@ impl<M: PeerCodec> Peers<M> {
             match self.dial(store, channel) {
                 Ok(()) => {}
                 Err(error) => {
-                    self.tell_unreachable(store, channel, &error);
+                    self.log_unreachable(store, channel, &error);
                     self.dial_later(store, channel, false);
                 }
             }
@@ -193,15 +193,19 @@ impl<M: PeerCodec> Peers<M> {
     }
 
     /// Logs why a peer cannot be reached. It is tried again at least every second or two.
-    pub(super) fn tell_unreachable(&mut self, store: StoreId, channel: Channel, reason: &dyn Display) {
+    pub(super) fn log_unreachable(&mut self, store: StoreId, channel: Channel, reason: &dyn Display) {
         let link = self.links.get(&store).map(|links| &links[channel.position()]);
         let address = link
             .and_then(|link| link.dial.as_ref())
             .map(|dial| dial.address_for(dial.attempts.saturating_sub(1)).0);
         let what = "peer cannot be reached";
         // The other channel goes to the same address.
-        if channel == Channel::Raft && self.repeats.is_news(self.now_us, what, Some(store), None, reason) {
-            tracing::warn!(%store, address, %reason, "peer cannot be reached; it is tried again and again");
+        if channel == Channel::Raft
+            && self
+                .repeats
+                .should_log(self.now_us, what, Some(store), None, reason)
+        {
+            tracing::warn!(%store, address, %reason, "peer cannot be reached; retrying");
         }
     }
 
@@ -217,7 +221,7 @@ impl<M: PeerCodec> Peers<M> {
         let Some(dial) = &mut link.dial else { return };
         if store > self.config.identity.store {
             dial.busy = false;
-            dial.due_us = self.now_us.saturating_add(CALL_US);
+            dial.due_us = self.now_us.saturating_add(ANNOUNCE_US);
             return;
         }
         if good {
@@ -235,18 +239,18 @@ impl<M: PeerCodec> Peers<M> {
         loop {
             match self.listener.accept() {
                 Ok((stream, address)) => {
-                    let oldest = self.strangers().nth_back(self.strangers_max - 1);
+                    let oldest = self.pending_handshakes().nth_back(self.handshakes_max - 1);
                     if let Some(mut oldest) = oldest.and_then(|token| self.connections.remove(&token)) {
                         oldest.deregister(&self.registry);
                         let what = "too many connections in handshake";
-                        if self.repeats.is_news(self.now_us, what, None, None, &"") {
+                        if self.repeats.should_log(self.now_us, what, None, None, &"") {
                             tracing::warn!(%address, "too many connections in handshake, closing the oldest");
                         }
                     }
                     let opened = stream.set_nodelay(true).and_then(|()| self.open(stream, None));
                     if let Err(error) = opened {
                         let what = "accepted connection cannot be used";
-                        if self.repeats.is_news(self.now_us, what, None, None, &error) {
+                        if self.repeats.should_log(self.now_us, what, None, None, &error) {
                             tracing::warn!(%address, %error, "accepted connection cannot be used");
                         }
                     }
@@ -262,7 +266,7 @@ impl<M: PeerCodec> Peers<M> {
                     // The listener is edge-triggered and will not report the waiting connections again, so the timer
                     // retries.
                     let what = "cannot accept peer connections";
-                    if self.repeats.is_news(self.now_us, what, None, None, &error) {
+                    if self.repeats.should_log(self.now_us, what, None, None, &error) {
                         tracing::warn!(%error, "cannot accept peer connections");
                     }
                     self.accept_again = true;
@@ -273,11 +277,11 @@ impl<M: PeerCodec> Peers<M> {
     }
 
     /// The tokens of the accepted connections that have not finished their handshake, oldest first.
-    fn strangers(&self) -> impl DoubleEndedIterator<Item = usize> {
-        let stranger = |c: &Connection| c.dialed.is_none() && !matches!(c.phase, Phase::Up { .. });
+    fn pending_handshakes(&self) -> impl DoubleEndedIterator<Item = usize> {
+        let is_pending = |c: &Connection| c.dialed.is_none() && !matches!(c.phase, Phase::Up { .. });
         self.connections
             .values()
-            .filter(move |c| stranger(c))
+            .filter(move |c| is_pending(c))
             .map(|c| c.token.0)
     }
 

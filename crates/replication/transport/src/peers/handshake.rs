@@ -18,7 +18,7 @@ use super::Peers;
 use crate::close::Close;
 use crate::connection::{Connection, Phase};
 use crate::greeting::{Greeting, GreetingBody, GreetingError, Hello, Refusal, RefusalCode};
-use crate::inquiry::UNBORN;
+use crate::inquiry::UNFORMATTED;
 use crate::{Channel, PeerCodec, PeerEvent, admission};
 
 impl<M: PeerCodec> Peers<M> {
@@ -47,13 +47,16 @@ impl<M: PeerCodec> Peers<M> {
                 if let Err(refusal) = self.check(connection, greeting.versions, &hello) {
                     let store = hello.identity.store;
                     if refusal.code == RefusalCode::Direction && !hello.peer_address.is_empty() {
-                        self.hear_call(store, &hello.peer_address);
+                        self.on_announcement(store, &hello.peer_address);
                         connection.greet(&self.greeting(GreetingBody::Refuse(refusal)));
                         connection.phase = Phase::Ended;
                     } else {
                         self.refuse(connection, store, refusal, out);
                     }
-                } else if connection.dialed.is_some_and(|(store, _)| self.is_called(store)) {
+                } else if connection
+                    .dialed
+                    .is_some_and(|(store, _)| self.only_announces_to(store))
+                {
                     return Err(GreetingError::Order.into());
                 } else if hello.worker_link > 0 || connection.worker_link_of.is_some() {
                     self.greet_worker_link(connection, &hello, greeting.versions)?;
@@ -69,7 +72,7 @@ impl<M: PeerCodec> Peers<M> {
                     let answer = self.hello(hello.identity.store, hello.channel);
                     connection.greet(&self.greeting(GreetingBody::Hello(answer)));
                     // If this answers an inquiry, the other side closes next.
-                    connection.phase = if hello.identity.incarnation == UNBORN {
+                    connection.phase = if hello.identity.incarnation == UNFORMATTED {
                         Phase::Ended
                     } else {
                         Phase::AwaitAccept(Box::new(hello))
@@ -102,7 +105,7 @@ impl<M: PeerCodec> Peers<M> {
                 let what = "refused by a peer";
                 if self
                     .repeats
-                    .is_news(self.now_us, what, Some(by), None, &refusal.reason)
+                    .should_log(self.now_us, what, Some(by), None, &refusal.reason)
                     || fatal
                 {
                     tracing::warn!(store = %by, reason = refusal.reason, fatal, "refused by a peer");
@@ -196,7 +199,7 @@ impl<M: PeerCodec> Peers<M> {
         let what = "peer connection ready";
         if self
             .repeats
-            .is_news(self.now_us, what, Some(store), Some(channel), &process)
+            .should_log(self.now_us, what, Some(store), Some(channel), &process)
         {
             tracing::info!(%store, ?channel, process, version, tls = connection.is_encrypted(), "peer connection ready");
         }
@@ -225,7 +228,7 @@ impl<M: PeerCodec> Peers<M> {
         let what = "refusing a peer";
         if self
             .repeats
-            .is_news(self.now_us, what, Some(store), None, &refusal.reason)
+            .should_log(self.now_us, what, Some(store), None, &refusal.reason)
         {
             tracing::warn!(%store, reason = refusal.reason, "refusing a peer");
         }

@@ -5,8 +5,8 @@ mod dialing;
 mod handshake;
 mod reading;
 mod relaying;
-mod stranding;
 mod timer;
+mod worker_link_setup;
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
@@ -52,7 +52,7 @@ pub struct Peers<M = PeerMessage> {
     /// Accepting failed because file descriptors or memory were short. The timer tries again.
     accept_again: bool,
     /// The limit on accepted connections that have not finished their handshake.
-    strangers_max: usize,
+    handshakes_max: usize,
     resolver: Box<dyn Resolve>,
     random: SplitMix64,
     /// By token. Tokens are not reused, so a late event of a closed connection finds nothing. Boxed, because a
@@ -171,7 +171,7 @@ impl<M: PeerCodec> Peers<M> {
             registry,
             listener,
             accept_again: false,
-            strangers_max: dialing::strangers_max(),
+            handshakes_max: dialing::handshakes_max(),
             resolver,
             connections: BTreeMap::new(),
             links,
@@ -274,7 +274,7 @@ impl<M: PeerCodec> Peers<M> {
             return;
         };
         match self.work(&mut connection, event, out) {
-            Ok(()) if matches!(connection.phase, Phase::Resting) => self.attach(connection, out),
+            Ok(()) if matches!(connection.phase, Phase::Parked) => self.attach(connection, out),
             Ok(()) => {
                 self.connections.insert(connection.token.0, connection);
             }
@@ -372,7 +372,10 @@ impl<M: PeerCodec> Peers<M> {
                 ..
             } => {
                 let (what, of) = ("peer connection lost", Some(channel));
-                if self.repeats.is_news(self.now_us, what, Some(store), of, reason) {
+                if self
+                    .repeats
+                    .should_log(self.now_us, what, Some(store), of, reason)
+                {
                     tracing::warn!(%store, ?channel, %reason, "peer connection lost");
                 }
                 good = self.now_us.saturating_sub(since_us) >= GOOD_US;
@@ -385,17 +388,17 @@ impl<M: PeerCodec> Peers<M> {
             }
             Phase::Connecting => {
                 if let Some((store, channel)) = connection.dialed {
-                    self.tell_unreachable(store, channel, reason);
+                    self.log_unreachable(store, channel, reason);
                 }
             }
             // Our own refusals were reported when they were made.
             Phase::Ended => {
                 tracing::debug!(dialed = ?connection.dialed, %reason, "peer connection closed");
             }
-            Phase::AwaitHello | Phase::AwaitAccept(_) | Phase::AwaitWorkerLinks(..) | Phase::Resting => {
+            Phase::AwaitHello | Phase::AwaitAccept(_) | Phase::AwaitWorkerLinks(..) | Phase::Parked => {
                 let (store, channel) = connection.dialed.unzip();
                 let what = "peer handshake failed";
-                if self.repeats.is_news(self.now_us, what, store, channel, reason) {
+                if self.repeats.should_log(self.now_us, what, store, channel, reason) {
                     tracing::info!(dialed = ?connection.dialed, %reason, "peer handshake failed");
                 }
                 if let Close::Greeting(error) = reason {

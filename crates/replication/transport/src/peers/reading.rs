@@ -52,7 +52,7 @@ impl<M: PeerCodec> Peers<M> {
             self.consume(connection, out)?;
             // A short read has emptied the socket, and more data brings a new event, so no further read is needed. But
             // the end of the input is reported only once, so if it was, it must be read now.
-            if matches!(end, ReadEnd::Short(_)) && !ending || matches!(connection.phase, Phase::Resting) {
+            if matches!(end, ReadEnd::Short(_)) && !ending || matches!(connection.phase, Phase::Parked) {
                 return Ok(());
             }
             if total >= self.read_bytes_max {
@@ -69,7 +69,7 @@ impl<M: PeerCodec> Peers<M> {
                     connection.inbox.clear();
                     return Ok(());
                 }
-                Phase::Resting => return Ok(()),
+                Phase::Parked => return Ok(()),
                 Phase::AwaitHello | Phase::AwaitAccept(_) | Phase::AwaitWorkerLinks(..) => {
                     let Some(greeting) = connection.take_greeting()? else {
                         return Ok(());

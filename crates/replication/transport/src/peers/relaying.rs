@@ -7,7 +7,7 @@ use quorate_storage::{Identity, StoreId};
 use super::Peers;
 use crate::connection::Connection;
 use crate::greeting::Hello;
-use crate::inquiry::UNBORN;
+use crate::inquiry::UNFORMATTED;
 use crate::{Channel, Circuits, DirectLinks, PeerEvent, admission};
 
 impl Peers {
@@ -107,13 +107,13 @@ impl DirectLinks for Peers {
             let what = "refusing a relayed peer";
             if self
                 .repeats
-                .is_news(self.now_us, what, Some(store), None, &refusal.reason)
+                .should_log(self.now_us, what, Some(store), None, &refusal.reason)
             {
                 tracing::warn!(%store, reason = refusal.reason, "refusing a relayed peer");
             }
             return false;
         }
-        if incarnation == UNBORN {
+        if incarnation == UNFORMATTED {
             return false;
         }
         if self.bindings.insert(store, incarnation).is_none() {
@@ -127,7 +127,7 @@ impl DirectLinks for Peers {
         // requires it, or secrets could leave TLS.
         let is_encrypted = |store| self.up(store, Channel::Raft).map(Connection::is_encrypted);
         // A circuit ends well before it would overflow the relay's own connection, which would then be closed.
-        let has_room = |channel| self.pending_bytes(to, channel) <= self.pending_bytes_max / 2;
-        is_encrypted(from) == is_encrypted(to) && Channel::ALL.into_iter().all(has_room)
+        let has_capacity = |channel| self.pending_bytes(to, channel) <= self.pending_bytes_max / 2;
+        is_encrypted(from) == is_encrypted(to) && Channel::ALL.into_iter().all(has_capacity)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Peers;
 use crate::connection::PAUSE_US_MIN;
-use crate::repeats::{Ended, Trouble};
+use crate::repeats::{Ended, Problem};
 use crate::{PeerCodec, PeerEvent};
 
 impl<M: PeerCodec> Peers<M> {
@@ -25,7 +25,7 @@ impl<M: PeerCodec> Peers<M> {
         }
         self.dial_due();
         self.flush(out);
-        self.tell_ended();
+        self.log_ended();
     }
 
     /// Frees the buffers that are empty. They grow again as needed.
@@ -36,19 +36,19 @@ impl<M: PeerCodec> Peers<M> {
     }
 
     /// Logs problems that have ended, with how often they occurred.
-    fn tell_ended(&mut self) {
+    fn log_ended(&mut self) {
         for Ended {
-            trouble,
+            problem,
             times,
             seconds,
         } in self.repeats.take_ended(self.now_us)
         {
-            let Trouble {
+            let Problem {
                 what,
                 store,
                 channel,
                 reason,
-            } = trouble;
+            } = problem;
             let store = store.map(tracing::field::display);
             tracing::info!(
                 what,
@@ -57,7 +57,7 @@ impl<M: PeerCodec> Peers<M> {
                 reason,
                 times,
                 seconds,
-                "this happened again, and has ended"
+                "a repeated problem has stopped"
             );
         }
     }

@@ -28,7 +28,7 @@ const AGAIN_AFTER: u32 = 5;
 const RUNS: u8 = 4;
 const RUNS_WAITING: usize = 8;
 /// The usual upper limit on what a leveled compaction reads from the levels below level 0.
-pub(super) const MERGED_MAX: u64 = 128 << 20;
+pub(super) const COMPACTION_BYTES_MAX: u64 = 128 << 20;
 /// Less dead data than this is never worth a compaction.
 const RECLAIMED_FROM: u64 = 1 << 20;
 /// A compaction is worthwhile if at least one byte in this many seems dead: when the store is short of space, idle, or
@@ -40,13 +40,13 @@ const WORTH_BUSY: u64 = 2;
 const REWRITTEN_TABLES_MAX: u64 = 64;
 /// The cost of a compaction, measured in tombstones skipped by a scan: per item, and fixed for its syncs.
 const SKIPS_PER_ITEM: u64 = 4;
-const SKIPS_PER_MERGE: u64 = 200_000;
+const SKIPS_PER_COMPACTION: u64 = 200_000;
 /// After a start, the filters and indexes of this many tables are preloaded between two compactions.
 const PRELOADED_AT_ONCE: usize = 16;
 
 /// Totals over all tables, from which the amount of dead data is estimated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-struct Census {
+struct TableStats {
     bytes: u64,
     /// Items that are not tombstones.
     values: u64,
@@ -55,19 +55,19 @@ struct Census {
     deletes: u64,
 }
 
-impl Census {
+impl TableStats {
     fn of(levels: &[Level]) -> Self {
         let last = levels.iter().rposition(|level| level.tables > 0);
-        let mut census = Self::default();
+        let mut stats = Self::default();
         for (nth, level) in levels.iter().enumerate() {
-            census.bytes += level.bytes;
-            census.values += level.items - level.tombstones;
-            census.deletes += level.tombstones;
+            stats.bytes += level.bytes;
+            stats.values += level.items - level.tombstones;
+            stats.deletes += level.tombstones;
             // Runs in level 0 may shadow each other.
             let is_last = last == Some(nth) && nth > 0;
-            census.hiding += if is_last { level.tombstones } else { level.items };
+            stats.hiding += if is_last { level.tombstones } else { level.items };
         }
-        census
+        stats
     }
 
     /// An upper bound on the dead bytes if `hiding` items each shadow one, assuming items of equal size.
@@ -96,7 +96,7 @@ pub(super) struct Compactor<'a> {
     /// tables' indexes, so the pause grows with their size.
     sample_pause: u64,
     /// The statistics at the last sample, and the live bytes that it estimated.
-    sampled: (Census, u64),
+    sampled: (TableStats, u64),
     /// The count of tombstones skipped by scans, as of the last compaction that it triggered.
     skipped: u64,
     /// The next compaction for scan cost waits until this batch is flushed.
@@ -123,10 +123,10 @@ impl<'a> Compactor<'a> {
     pub(super) fn run(mut self) -> Result<(), EngineError> {
         let mut ticked = Instant::now();
         let mut cold = Some((Arc::clone(&self.shared.layers().tables), 0));
-        while self.shared.next_merge() {
+        while self.shared.next_compaction() {
             cold = cold.and_then(|(tables, from)| {
                 let to = from + PRELOADED_AT_ONCE;
-                self.shared.ask_to_merge(&mut self.shared.layers());
+                self.shared.request_compaction(&mut self.shared.layers());
                 (from..to).all(|nth| tables.preload(nth)).then_some((tables, to))
             });
             // Ticks follow the clock, because flushes may wake this thread constantly.
@@ -134,11 +134,12 @@ impl<'a> Compactor<'a> {
                 ticked = Instant::now();
                 self.tick();
             }
-            let _merging = self.shared.room.merging();
+            let _compacting = self.shared.space.compacting();
             self.has_dropped |= self.shared.clear_tables()?;
             // All three are tried: a compaction that frees space may fit where the others do not.
             if self.pause == 0
-                && [self.free_space()?, self.purge_deletes()?, self.merge_by_size()?].contains(&Step::NoRoom)
+                && [self.free_space()?, self.purge_deletes()?, self.compact_by_size()?]
+                    .contains(&Step::NoSpace)
             {
                 self.pause = AGAIN_AFTER;
             }
@@ -165,24 +166,24 @@ impl<'a> Compactor<'a> {
     }
 
     /// Runs a single leveled compaction, so that dropped ranges and dead data need not wait for a whole series.
-    fn merge_by_size(&self) -> Result<Step, EngineError> {
+    fn compact_by_size(&self) -> Result<Step, EngineError> {
         let levels = self.levels();
         let below = levels[1..].iter().find(|level| level.tables > 0);
-        let needed = levels[0].bytes + below.map_or(0, |level| level.bytes.min(MERGED_MAX));
-        if levels[0].tables >= RUNS.into() && !self.shared.room.has_for_merge(needed) {
-            return Ok(Step::NoRoom);
+        let needed = levels[0].bytes + below.map_or(0, |level| level.bytes.min(COMPACTION_BYTES_MAX));
+        if levels[0].tables >= RUNS.into() && !self.shared.space.has_for_compaction(needed) {
+            return Ok(Step::NoSpace);
         }
-        let step = self.merge(RUNS, self.shared.options.table_bytes)?;
+        let step = self.compact(RUNS, self.shared.options.table_bytes)?;
         if step == Step::Done {
-            self.shared.ask_to_merge(&mut self.shared.layers());
+            self.shared.request_compaction(&mut self.shared.layers());
         }
         Ok(step)
     }
 
-    fn merge(&self, runs: u8, table_bytes: u64) -> Result<Step, EngineError> {
+    fn compact(&self, runs: u8, table_bytes: u64) -> Result<Step, EngineError> {
         // Below level 0, the tree only compacts with a level's first run.
         debug_assert!(self.levels()[1..].iter().all(|level| level.runs <= 1));
-        let step = self.shared.tree.merge(runs, table_bytes)?;
+        let step = self.shared.tree.compact(runs, table_bytes)?;
         if step == Step::Done {
             self.shared.publish(None)?;
             self.shared.delete_files()?;
@@ -192,64 +193,67 @@ impl<'a> Compactor<'a> {
 
     /// Compacts to reclaim dead data, if that is due and frees enough.
     pub(super) fn free_space(&mut self) -> Result<Step, EngineError> {
-        let census = Census::of(&self.levels());
-        self.known = self.known.min(census.hiding);
-        let (hiding, part) = if self.shared.room.is_short() {
-            (census.hiding - self.known, WORTH_SHORT)
+        let stats = TableStats::of(&self.levels());
+        self.known = self.known.min(stats.hiding);
+        let (hiding, part) = if self.shared.space.is_short() {
+            (stats.hiding - self.known, WORTH_SHORT)
         } else if self.has_dropped || self.idle_ticks >= IDLE_AFTER {
-            (census.hiding - self.known, WORTH_IDLE)
+            (stats.hiding - self.known, WORTH_IDLE)
         } else if self.sample_pause > 0 {
             return Ok(Step::Nothing);
         } else {
             // A busy store mostly writes new keys, so count only tombstones.
-            (census.deletes.saturating_sub(self.known), WORTH_BUSY)
+            (stats.deletes.saturating_sub(self.known), WORTH_BUSY)
         };
-        let worth = RECLAIMED_FROM.max(census.bytes / part);
+        let worth = RECLAIMED_FROM.max(stats.bytes / part);
         // One tombstone may hide 64 MiB. So unless the store is busy, sample now and then, whatever the statistics say.
         let is_due = part != WORTH_BUSY && self.sample_pause == 0;
-        if census.bytes < worth || census.dead_bytes(hiding) < worth && !is_due {
+        if stats.bytes < worth || stats.dead_bytes(hiding) < worth && !is_due {
             self.has_dropped = false;
             return Ok(Step::Nothing);
         }
         let table_bytes = self.shared.options.table_bytes;
-        let step = match self.alive_bytes(census)? {
-            alive if alive + worth > census.bytes => Step::Nothing,
-            alive if alive <= REWRITTEN_TABLES_MAX * table_bytes && self.shared.room.has_for_merge(alive) => {
-                let step = self.shared.tree.merge_all(table_bytes)?;
+        let step = match self.alive_bytes(stats)? {
+            alive if alive + worth > stats.bytes => Step::Nothing,
+            alive
+                if alive <= REWRITTEN_TABLES_MAX * table_bytes
+                    && self.shared.space.has_for_compaction(alive) =>
+            {
+                let step = self.shared.tree.compact_all(table_bytes)?;
                 self.shared.publish(None)?;
                 if step == Step::Done {
                     (self.known, self.has_dropped) = (0, false);
                 }
                 return Ok(step);
             }
-            _ => match self.bring_down()? {
+            _ => match self.compact_to_last_level()? {
                 Some(step) => step,
                 None => {
                     // Interrupted. It resumes at the latest when the store is idle or short of space.
-                    (self.has_dropped, self.sample_pause) = (false, census.bytes / table_bytes);
+                    (self.has_dropped, self.sample_pause) = (false, stats.bytes / table_bytes);
                     return Ok(Step::Done);
                 }
             },
         };
-        let left = Census::of(&self.levels());
+        let left = TableStats::of(&self.levels());
         self.sample_pause = left.bytes / table_bytes;
-        if step != Step::NoRoom {
+        if step != Step::NoSpace {
             self.has_dropped = false;
             // Items that were flushed meanwhile have not been examined.
-            self.known = left.hiding.min(census.hiding);
+            self.known = left.hiding.min(stats.hiding);
         }
         Ok(step)
     }
 
     /// Compacts tombstones away, if scans have lost enough time skipping them.
     pub(super) fn purge_deletes(&mut self) -> Result<Step, EngineError> {
-        let (shared, census) = (self.shared, Census::of(&self.levels()));
-        let cost = SKIPS_PER_MERGE + SKIPS_PER_ITEM * (census.values + census.deletes);
+        let (shared, stats) = (self.shared, TableStats::of(&self.levels()));
+        let cost = SKIPS_PER_COMPACTION + SKIPS_PER_ITEM * (stats.values + stats.deletes);
         if self.purge_after.is_none() && shared.tree.figures().skipped_deletes - self.skipped >= cost {
             // The tombstones may still be in memtables. Request a flush but do not wait: the flush may be waiting for
             // this thread.
             self.purge_after = Some(shared.last_batch());
-            shared.ask_to_flush(&mut shared.layers());
+            shared.request_flush(&mut shared.layers());
         }
         if self
             .purge_after
@@ -258,25 +262,26 @@ impl<'a> Compactor<'a> {
         {
             return Ok(Step::Nothing);
         }
-        let (bytes, table_bytes) = (Census::of(&self.levels()).bytes, shared.options.table_bytes);
+        let (bytes, table_bytes) = (TableStats::of(&self.levels()).bytes, shared.options.table_bytes);
         // The store may be busy, so run a full compaction only if it is small.
-        let step = if (1..=2 * MERGED_MAX).contains(&bytes) && shared.room.has_for_merge(bytes) {
-            let step = shared.tree.merge_all(table_bytes)?;
-            shared.publish(None)?;
-            step
-        } else {
-            self.bring_down()?.unwrap_or(Step::Done)
-        };
+        let step =
+            if (1..=2 * COMPACTION_BYTES_MAX).contains(&bytes) && shared.space.has_for_compaction(bytes) {
+                let step = shared.tree.compact_all(table_bytes)?;
+                shared.publish(None)?;
+                step
+            } else {
+                self.compact_to_last_level()?.unwrap_or(Step::Done)
+            };
         self.skipped = shared.tree.figures().skipped_deletes;
         Ok(step)
     }
 
     /// Estimates the live bytes by sampling. The statistics err both ways when values differ in size, and mistake new
     /// keys for overwrites.
-    fn alive_bytes(&mut self, census: Census) -> Result<u64, EngineError> {
-        if self.sampled.0 != census {
+    fn alive_bytes(&mut self, stats: TableStats) -> Result<u64, EngineError> {
+        if self.sampled.0 != stats {
             let tables = Arc::clone(&self.shared.layers().tables);
-            self.sampled = (census, tables.alive_bytes()?);
+            self.sampled = (stats, tables.alive_bytes()?);
         }
         Ok(self.sampled.1)
     }
@@ -288,29 +293,29 @@ impl<'a> Compactor<'a> {
     /// level's range. What such a table shadows stays until a leveled compaction reaches it.
     ///
     /// Returns `None` if interrupted, either by a backlog in level 0 or by new deletions that may allow a cheaper way.
-    pub(super) fn bring_down(&self) -> Result<Option<Step>, EngineError> {
-        let mut before = Census::of(&self.levels());
+    pub(super) fn compact_to_last_level(&self) -> Result<Option<Step>, EngineError> {
+        let mut before = TableStats::of(&self.levels());
         let table_bytes = self.shared.options.table_bytes;
         loop {
             let levels = self.levels();
-            let (runs, deletes) = (levels[0].runs, Census::of(&levels).deletes);
+            let (runs, deletes) = (levels[0].runs, TableStats::of(&levels).deletes);
             before.deletes = before.deletes.min(deletes);
             if deletes > before.deletes + before.values / WORTH_SHORT || self.shared.clear_tables()? {
                 return Ok(None);
             }
-            if runs >= RUNS_WAITING && !self.shared.room.is_short() {
+            if runs >= RUNS_WAITING && !self.shared.space.is_short() {
                 return Ok(None);
             }
             // With a threshold of 0, no level but the last may hold anything.
-            let mut step = self.merge(0, table_bytes)?;
+            let mut step = self.compact(0, table_bytes)?;
             if step == Step::Nothing && runs > 0 {
                 // The tree may be stuck on a table that it cannot compact, and then overlooks level 0.
-                step = self.merge(1, table_bytes)?;
+                step = self.compact(1, table_bytes)?;
             }
             match step {
                 Step::Done => {}
                 Step::Nothing => return Ok(Some(Step::Done)),
-                Step::NoRoom => return Ok(Some(Step::NoRoom)),
+                Step::NoSpace => return Ok(Some(Step::NoSpace)),
             }
         }
     }
@@ -330,14 +335,14 @@ mod tests {
             tombstones,
         };
         let none = Level::default();
-        let census = Census::of(&[level(2, 2_000, 1_000), none, level(9, 200_000, 10)]);
-        assert_eq!((census.hiding, census.deletes), (2_010, 1_010));
-        let part = census.bytes / census.dead_bytes(census.hiding);
+        let stats = TableStats::of(&[level(2, 2_000, 1_000), none, level(9, 200_000, 10)]);
+        assert_eq!((stats.hiding, stats.deletes), (2_010, 1_010));
+        let part = stats.bytes / stats.dead_bytes(stats.hiding);
         assert_eq!(part, 99);
-        assert_eq!(Census::of(&[level(1, 5, 0)]).hiding, 5);
-        assert_eq!(Census::of(&[none, level(1, 5, 0)]).hiding, 0);
-        let only_deletes = Census::of(&[none, level(1, 5, 5)]);
+        assert_eq!(TableStats::of(&[level(1, 5, 0)]).hiding, 5);
+        assert_eq!(TableStats::of(&[none, level(1, 5, 0)]).hiding, 0);
+        let only_deletes = TableStats::of(&[none, level(1, 5, 5)]);
         assert_eq!(only_deletes.dead_bytes(5), only_deletes.bytes);
-        assert_eq!(Census::of(&[none]).dead_bytes(0), 0);
+        assert_eq!(TableStats::of(&[none]).dead_bytes(0), 0);
     }
 }

@@ -32,24 +32,26 @@ fn write(shared: &Shared, flush: &Flush) -> Result<bool, EngineError> {
         return Ok(true);
     }
     let mut retries = 0;
-    while !shared.room.is_closing() {
+    while !shared.space.is_closing() {
         let runs = shared.layers().tables.levels[0].runs;
         // A running compaction may free space, so retries do not count while there is one.
-        let is_merging = shared.room.is_merging();
-        if runs < RUNS_MAX && shared.room.has(bytes) {
+        let is_compacting = shared.space.is_compacting();
+        if runs < RUNS_MAX && shared.space.has(bytes) {
             let memtables: Vec<_> = flush.memtables.iter().rev().cloned().collect();
             let tables = Arc::clone(&shared.layers().tables);
             let run = tables.run_of(&memtables)?;
             drop(tables);
             let step = shared.tree.write(run)?;
-            shared.room.set_used_up(step == Step::NoRoom);
+            shared.space.set_used_up(step == Step::NoSpace);
             if step == Step::Done {
                 return Ok(true);
             }
         }
-        retries += u32::from(!is_merging);
+        retries += u32::from(!is_compacting);
         if retries > RETRIES_MAX {
-            let reason = format!("no room on the disk for {bytes} bytes, and {runs} runs to merge");
+            let reason = format!(
+                "cannot write {bytes} bytes: the disk is full, or compaction is stuck with {runs} runs in level 0; free disk space and restart"
+            );
             return Err(EngineError::new("flush", reason));
         }
         std::thread::sleep(RETRY_EVERY);

@@ -12,19 +12,19 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock, RwLockRead
 use std::time::Duration;
 
 use super::LsmOptions;
-use super::dropping::Dropping;
+use super::drop_range::RangeDrop;
 use super::locks::{Padded, locked, read, write};
 use super::memtable::Memtable;
-use super::room::Room;
+use super::space::DiskSpace;
 use super::throttle::Throttle;
+use super::tombstone_ranges::TombstoneRanges;
 use super::tree::{Tables, Tree};
 use super::view::{Current, Stack};
-use super::voids::Voids;
 use crate::disk::Shrinker;
 use crate::engine::{BatchSeq, EngineError};
 
 /// Writes stop when the unflushed data reaches this many times the memtable size.
-const HELD_BACK_FROM: usize = 32;
+const STOPPED_FROM: usize = 32;
 /// Writes are slowed beyond this many unflushed memtables, or this many runs in level 0, each of which reads have to
 /// check.
 const SLOWED_FROM_MEMTABLES: usize = 6;
@@ -37,7 +37,7 @@ const DELAY_MAX: Duration = Duration::from_millis(40);
 const SEALED_MAX: usize = 8;
 /// The number of locks through which readers get the layers. Handles are spread over them, so that workers do not share
 /// a cache line.
-const WINDOWS: usize = 8;
+const READER_SLOTS: usize = 8;
 /// The limit on flushed memtables kept as a cache, however small they are: every read checks each of them.
 pub(super) const RECENT_MAX: usize = 16;
 /// The interval of the background threads' periodic checks.
@@ -64,7 +64,7 @@ pub(super) struct Layers {
     recent: VecDeque<Arc<Memtable>>,
     pub(super) tables: Arc<Tables>,
     /// The tombstone ranges of the tables.
-    voids: Arc<Voids>,
+    tombstone_ranges: Arc<TombstoneRanges>,
     /// Earlier copies of the list, which snapshots may still use. The background threads free them, so that readers
     /// never do.
     outdated: Vec<Arc<Current>>,
@@ -74,9 +74,9 @@ pub(super) struct Layers {
     flushed: Written,
     /// A flush was requested up to this change count.
     wanted: u64,
-    pub(super) dropping: Vec<Dropping>,
-    is_flush_asked: bool,
-    is_merge_asked: bool,
+    pub(super) dropping: Vec<RangeDrop>,
+    is_flush_requested: bool,
+    is_compaction_requested: bool,
     /// Why a background thread ended. Once this is set, all writes fail.
     failure: Option<String>,
 }
@@ -132,9 +132,9 @@ impl Layers {
     }
 
     /// Seals the active memtable and makes `memtable` the active one.
-    pub(super) fn go_on_with(&mut self, memtable: Arc<Memtable>) {
+    pub(super) fn activate(&mut self, memtable: Arc<Memtable>) {
         let before = std::mem::replace(&mut self.active, memtable);
-        let is_of_use = before.len() > 0 || !read(&before.voids).is_empty();
+        let is_of_use = before.len() > 0 || !read(&before.tombstone_ranges).is_empty();
         self.sealed.extend(is_of_use.then_some(before));
     }
 
@@ -146,7 +146,7 @@ impl Layers {
         let stack = Stack {
             memtables: self.memtables().cloned().collect(),
             tables: Arc::clone(&self.tables),
-            voids: Arc::clone(&self.voids),
+            tombstone_ranges: Arc::clone(&self.tombstone_ranges),
         };
         Arc::new(Current {
             stack: Arc::new(stack),
@@ -165,7 +165,7 @@ impl Layers {
         }
     }
 
-    fn have_flushed(&mut self, flush: &Flush, recent_bytes: usize) {
+    fn finish_flush(&mut self, flush: &Flush, recent_bytes: usize) {
         self.flushed = flush.up_to;
         self.prepared.retain(|(before, _)| *before >= flush.up_to.changes);
         let flushed = self.sealed.drain(..flush.memtables.len());
@@ -197,7 +197,7 @@ impl Layers {
 
 pub(super) struct Shared {
     layers: Mutex<Layers>,
-    windows: [Padded<RwLock<Arc<Current>>>; WINDOWS],
+    reader_slots: [Padded<RwLock<Arc<Current>>>; READER_SLOTS],
     /// Copies of values in `layers`, readable without the lock.
     last_batch: AtomicU64,
     durable_batch: AtomicU64,
@@ -205,11 +205,11 @@ pub(super) struct Shared {
     /// Wakes the flush thread.
     to_flush: Condvar,
     /// Wakes the compaction thread.
-    to_merge: Condvar,
+    to_compact: Condvar,
     /// Signalled when a flush completes or the engine fails.
     flushed: Condvar,
     pub(super) tree: Tree,
-    pub(super) room: Arc<Room>,
+    pub(super) space: Arc<DiskSpace>,
     pub(super) options: LsmOptions,
     /// Earlier versions of the tables, which snapshots may still read. This lock also serializes `publish`.
     retired: Mutex<Vec<Arc<Tables>>>,
@@ -219,7 +219,7 @@ pub(super) struct Shared {
 impl Shared {
     pub(super) fn new(
         tree: Tree,
-        room: Arc<Room>,
+        space: Arc<DiskSpace>,
         options: LsmOptions,
         shrinker: Shrinker,
     ) -> Result<Self, EngineError> {
@@ -229,29 +229,29 @@ impl Shared {
             prepared: Vec::new(),
             recent: VecDeque::new(),
             tables: Arc::new(tree.tables(None)?),
-            voids: Arc::default(),
+            tombstone_ranges: Arc::default(),
             outdated: Vec::new(),
             outdated_stacks: Vec::new(),
             written: Written::default(),
             flushed: Written::default(),
             wanted: 0,
             dropping: Vec::new(),
-            is_flush_asked: false,
-            is_merge_asked: true,
+            is_flush_requested: false,
+            is_compaction_requested: true,
             failure: None,
         };
         let current = layers.current();
         Ok(Self {
-            windows: std::array::from_fn(|_| Padded(RwLock::new(Arc::clone(&current)))),
+            reader_slots: std::array::from_fn(|_| Padded(RwLock::new(Arc::clone(&current)))),
             last_batch: 0.into(),
             durable_batch: 0.into(),
             throttle: Throttle::new(),
             layers: Mutex::new(layers),
             to_flush: Condvar::new(),
-            to_merge: Condvar::new(),
+            to_compact: Condvar::new(),
             flushed: Condvar::new(),
             tree,
-            room,
+            space,
             options,
             retired: Mutex::default(),
             shrinker,
@@ -265,18 +265,18 @@ impl Shared {
     /// The current layers, for a reader. The reader must not do disk I/O while it holds the guard.
     #[inline]
     pub(super) fn current(&self, handle: usize) -> RwLockReadGuard<'_, Arc<Current>> {
-        read(&self.windows[handle % WINDOWS].0)
+        read(&self.reader_slots[handle % READER_SLOTS].0)
     }
 
     /// Publishes the list of layers to all readers atomically. Must follow every change of the list.
-    pub(super) fn show(&self, layers: &mut Layers) {
+    pub(super) fn refresh_readers(&self, layers: &mut Layers) {
         let current = layers.current();
-        let mut windows = self.windows.each_ref().map(|window| write(&window.0));
-        let before = Arc::clone(&windows[0]);
-        windows
+        let mut reader_slots = self.reader_slots.each_ref().map(|slot| write(&slot.0));
+        let before = Arc::clone(&reader_slots[0]);
+        reader_slots
             .iter_mut()
-            .for_each(|window| **window = Arc::clone(&current));
-        drop(windows);
+            .for_each(|slot| **slot = Arc::clone(&current));
+        drop(reader_slots);
         layers.outdated_stacks.push(Arc::clone(&before.stack));
         layers.outdated.push(before);
     }
@@ -292,7 +292,7 @@ impl Shared {
 
     /// Whether writes must stop. A failed engine stalls nobody, so that the next write reports the failure.
     fn is_full(&self, layers: &Layers) -> bool {
-        layers.failure.is_none() && layers.backlog_bytes() >= HELD_BACK_FROM * self.options.memtable_bytes
+        layers.failure.is_none() && layers.backlog_bytes() >= STOPPED_FROM * self.options.memtable_bytes
     }
 
     /// Locks the layers for a write of this size, and applies any write stall: by blocking, or else through the
@@ -306,7 +306,7 @@ impl Shared {
         let delay = layers.delay(bytes, self.options.memtable_bytes);
         let runs = layers.tables.levels[0].runs;
         let memtables = layers.backlog_bytes() / self.options.memtable_bytes;
-        self.tree.merges.written(runs, !delay.is_zero());
+        self.tree.compactions.written(runs, !delay.is_zero());
         self.tree.flushes.written(memtables, !delay.is_zero());
         if !delay.is_zero() && !self.options.do_writes_wait {
             self.throttle.owe(delay);
@@ -328,8 +328,8 @@ impl Shared {
         layers.written.changes += 1;
         self.last_batch.store(layers.written.batch.0, Ordering::Release);
         self.throttle.set_stopped(self.is_full(&layers));
-        if !layers.is_flush_asked && layers.is_flush_due(self.options.memtable_bytes) {
-            layers.is_flush_asked = true;
+        if !layers.is_flush_requested && layers.is_flush_due(self.options.memtable_bytes) {
+            layers.is_flush_requested = true;
             self.to_flush.notify_one();
         }
     }
@@ -342,7 +342,7 @@ impl Shared {
         batch
     }
 
-    pub(super) fn ask_to_flush(&self, layers: &mut Layers) {
+    pub(super) fn request_flush(&self, layers: &mut Layers) {
         layers.wanted = layers.written.changes;
         self.to_flush.notify_one();
     }
@@ -351,7 +351,7 @@ impl Shared {
     pub(super) fn make_durable(&self) -> Result<(), EngineError> {
         let mut layers = self.layers();
         let written = layers.written.changes;
-        self.ask_to_flush(&mut layers);
+        self.request_flush(&mut layers);
         while layers.flushed.changes < written {
             layers.check("make durable")?;
             layers = wait(&self.flushed, layers);
@@ -372,16 +372,16 @@ impl Shared {
         let next = self.options.new_memtable();
         let mut layers = self.layers();
         let (mut seen, mut idle_ticks) = (0, 0);
-        while !self.room.is_closing() {
+        while !self.space.is_closing() {
             let is_large = layers.is_flush_due(self.options.memtable_bytes);
             let is_left = layers.written != layers.flushed;
-            let idle_after = if self.room.is_short() { 1 } else { IDLE_AFTER };
+            let idle_after = if self.space.is_short() { 1 } else { IDLE_AFTER };
             if is_large || layers.wanted > layers.flushed.changes || is_left && idle_ticks >= idle_after {
-                layers.go_on_with(next);
-                self.show(&mut layers);
+                layers.activate(next);
+                self.refresh_readers(&mut layers);
                 return Some(layers.flush());
             }
-            layers.is_flush_asked = false;
+            layers.is_flush_requested = false;
             if layers.written.changes != seen {
                 (seen, idle_ticks) = (layers.written.changes, 0);
             }
@@ -400,60 +400,57 @@ impl Shared {
     }
 
     /// Waits for a compaction request, at most one tick. Returns false if the engine is closed.
-    pub(super) fn next_merge(&self) -> bool {
-        let is_idle = |layers: &mut Layers| !layers.is_merge_asked && !self.room.is_closing();
-        let waited = self.to_merge.wait_timeout_while(self.layers(), TICK, is_idle);
-        waited.unwrap_or_else(PoisonError::into_inner).0.is_merge_asked = false;
-        !self.room.is_closing()
+    pub(super) fn next_compaction(&self) -> bool {
+        let is_idle = |layers: &mut Layers| !layers.is_compaction_requested && !self.space.is_closing();
+        let waited = self.to_compact.wait_timeout_while(self.layers(), TICK, is_idle);
+        waited
+            .unwrap_or_else(PoisonError::into_inner)
+            .0
+            .is_compaction_requested = false;
+        !self.space.is_closing()
     }
 
-    pub(super) fn ask_to_merge(&self, layers: &mut Layers) {
-        layers.is_merge_asked = true;
-        self.to_merge.notify_one();
+    pub(super) fn request_compaction(&self, layers: &mut Layers) {
+        layers.is_compaction_requested = true;
+        self.to_compact.notify_one();
     }
 
     /// Publishes the tree's current tables to readers, and retires the memtables of `flush`, which they now contain.
     pub(super) fn publish(&self, flush: Option<Flush>) -> Result<(), EngineError> {
-        let mut retired = self.retired();
+        let mut retired = locked(&self.retired);
         let before = Arc::clone(&self.layers().tables);
         let tables = Arc::new(self.tree.tables(Some(&before))?);
-        let mut voids = Arc::clone(&self.layers().voids);
+        let mut tombstone_ranges = Arc::clone(&self.layers().tombstone_ranges);
         if let Some(flush) = &flush {
-            voids = Arc::new(
-                flush
-                    .memtables
-                    .iter()
-                    .fold(Voids::clone(&voids), Voids::after_flush),
-            );
+            tombstone_ranges = Arc::new(flush.memtables.iter().fold(
+                TombstoneRanges::clone(&tombstone_ranges),
+                TombstoneRanges::after_flush,
+            ));
         }
         let mut layers = self.layers();
-        (layers.tables, layers.voids) = (tables, voids);
+        (layers.tables, layers.tombstone_ranges) = (tables, tombstone_ranges);
         retired.push(before);
         if let Some(flush) = &flush {
-            layers.have_flushed(flush, self.options.recent_bytes);
+            layers.finish_flush(flush, self.options.recent_bytes);
             self.durable_batch.store(flush.up_to.batch.0, Ordering::Release);
             self.throttle.set_stopped(self.is_full(&layers));
             self.flushed.notify_all();
-            self.ask_to_merge(&mut layers);
+            self.request_compaction(&mut layers);
         }
         if layers.delay(1, self.options.memtable_bytes).is_zero() {
             self.throttle.forgive();
         }
-        self.show(&mut layers);
+        self.refresh_readers(&mut layers);
         drop((layers, retired, flush));
         self.free_outdated();
         self.tree.forget_old_versions()
-    }
-
-    fn retired(&self) -> MutexGuard<'_, Vec<Arc<Tables>>> {
-        locked(&self.retired)
     }
 
     /// Deletes the files of versions that nobody reads any more, and the output of aborted work. The compaction thread
     /// does this, so that a reader never waits for the deletion of a large file.
     pub(super) fn delete_files(&self) -> Result<(), EngineError> {
         self.free_outdated();
-        let mut retired = self.retired();
+        let mut retired = locked(&self.retired);
         let is_read = |tables: &mut Arc<Tables>| Arc::strong_count(tables) > 1;
         let unread: Vec<_> = retired.extract_if(.., |tables| !is_read(tables)).collect();
         let mut held = retired.clone();
@@ -463,7 +460,7 @@ impl Shared {
         while let Some(tables) = unread.pop_front() {
             let others: Vec<_> = held.iter().chain(&unread).cloned().collect();
             let gone = tables.files_not_in(&others);
-            if !self.room.is_short() {
+            if !self.space.is_short() {
                 let files = gone
                     .iter()
                     .flat_map(|path| File::options().write(true).open(path));
@@ -478,7 +475,7 @@ impl Shared {
     pub(super) fn fail(&self, reason: String) {
         self.layers().failure.get_or_insert(reason);
         self.throttle.set_stopped(false);
-        for waiting in [&self.to_flush, &self.to_merge, &self.flushed] {
+        for waiting in [&self.to_flush, &self.to_compact, &self.flushed] {
             waiting.notify_all();
         }
     }

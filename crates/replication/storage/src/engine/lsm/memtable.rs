@@ -27,7 +27,7 @@ pub(super) use self::cursor::MemtableCursor;
 use self::order::Order;
 use self::stripe::{Outcome, Stripe, Value};
 use super::locks::{Padded, locked, read, write};
-use super::voids::{Voids, behind};
+use super::tombstone_ranges::{TombstoneRanges, successor};
 
 const STRIPES: usize = 16;
 /// Longer values are copied outside the lock, and are reference-counted instead of copied for readers.
@@ -73,7 +73,7 @@ pub(super) struct Memtable {
     bytes: AtomicUsize,
     value_bytes_max: AtomicUsize,
     /// The tombstone ranges that scans found while this was the active memtable.
-    pub(super) voids: RwLock<Voids>,
+    pub(super) tombstone_ranges: RwLock<TombstoneRanges>,
 }
 
 impl Memtable {
@@ -89,7 +89,7 @@ impl Memtable {
             len: 0.into(),
             bytes: 0.into(),
             value_bytes_max: 0.into(),
-            voids: RwLock::default(),
+            tombstone_ranges: RwLock::default(),
         }
     }
 
@@ -186,7 +186,7 @@ impl Memtable {
         let row = read(&self.order.0).next_gain(key, since, is_reverse, self)?;
         let stripe = read(&self.stripes[row.stripe].0);
         let key = stripe.key(row.place);
-        Some(if is_reverse { behind(key) } else { key.to_vec() })
+        Some(if is_reverse { successor(key) } else { key.to_vec() })
     }
 
     #[inline]

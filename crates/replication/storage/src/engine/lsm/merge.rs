@@ -15,7 +15,7 @@ use crate::engine::EngineError;
 pub(super) const DEAD_MAX: u64 = 4096;
 
 /// The range and direction of a scan, and whether it may wait for the disk.
-pub(super) struct Course {
+pub(super) struct ScanPlan {
     /// The start and end keys, concatenated.
     bounds: Vec<u8>,
     start_len: usize,
@@ -23,7 +23,7 @@ pub(super) struct Course {
     pub(super) disk: Disk,
 }
 
-impl Course {
+impl ScanPlan {
     /// An ascending scan of `[start, end)`. An empty `end` is the end of the key space.
     pub(super) fn up(start: &[u8], end: &[u8], disk: Disk) -> Self {
         Self {
@@ -93,12 +93,12 @@ pub(super) enum Cursor {
 }
 
 impl Cursor {
-    fn step(&mut self, course: &Course) -> Result<Option<Change>, EngineError> {
+    fn step(&mut self, plan: &ScanPlan) -> Result<Option<Change>, EngineError> {
         let change = match self {
-            Cursor::Memtable(cursor) => cursor.step(course),
-            Cursor::Run(cursor) => cursor.step(course)?,
+            Cursor::Memtable(cursor) => cursor.step(plan),
+            Cursor::Run(cursor) => cursor.step(plan)?,
         };
-        Ok(change.filter(|_| !course.ends_before(self.key())))
+        Ok(change.filter(|_| !plan.ends_before(self.key())))
     }
 
     pub(super) fn key(&self) -> &[u8] {
@@ -130,20 +130,20 @@ pub(super) struct Merge {
     /// The cursors, newest layer first. Each has its current change (`None` if it must step first) and its layer's
     /// index.
     cursors: Vec<(Cursor, Option<Change>, usize)>,
-    pub(super) course: Course,
+    pub(super) plan: ScanPlan,
     /// The tombstones and shadowed rows passed so far.
     dead: u64,
 }
 
 impl Merge {
     /// The layers come newest first.
-    pub(super) fn new(cursors: impl Iterator<Item = Cursor>, course: Course) -> Self {
+    pub(super) fn new(cursors: impl Iterator<Item = Cursor>, plan: ScanPlan) -> Self {
         Self {
             cursors: cursors
                 .enumerate()
                 .map(|(layer, cursor)| (cursor, None, layer))
                 .collect(),
-            course,
+            plan,
             dead: 0,
         }
     }
@@ -169,15 +169,15 @@ impl Merge {
 
     /// Moves the cursors of these layers ahead to the position just before `border`, unless they are past it. They must
     /// have stepped at least once.
-    pub(super) fn leap(&mut self, layers: Range<usize>, border: &[u8]) -> Result<(), EngineError> {
-        let rest = match self.course.range() {
-            (start, _) if self.course.is_reverse => (start < border).then_some((start, border)),
-            (_, end) => (!self.course.ends_before(border)).then_some((border, end)),
+    pub(super) fn skip_to(&mut self, layers: Range<usize>, border: &[u8]) -> Result<(), EngineError> {
+        let rest = match self.plan.range() {
+            (start, _) if self.plan.is_reverse => (start < border).then_some((start, border)),
+            (_, end) => (!self.plan.ends_before(border)).then_some((border, end)),
         };
-        let rest = rest.map(|(start, end)| self.course.through(start, end));
+        let rest = rest.map(|(start, end)| self.plan.through(start, end));
         for at in (0..self.cursors.len()).rev() {
             let (cursor, change, layer) = &mut self.cursors[at];
-            if layers.contains(layer) && self.course.is_short_of(cursor.key(), border) {
+            if layers.contains(layer) && self.plan.is_short_of(cursor.key(), border) {
                 match cursor {
                     Cursor::Memtable(cursor) => cursor.reset(),
                     Cursor::Run(cursor) => cursor.reset(),
@@ -195,11 +195,11 @@ impl Merge {
     pub(super) fn next_change(&mut self) -> Result<Option<(usize, Change)>, EngineError> {
         let (mut first, mut at) = (0, 0);
         while let Some((cursor, change, _)) = self.cursors.get_mut(at) {
-            if self.dead > DEAD_MAX && self.course.disk == Disk::Avoid {
+            if self.dead > DEAD_MAX && self.plan.disk == Disk::Avoid {
                 return Err(EngineError::postponed());
             }
             if change.is_none() {
-                *change = cursor.step(&self.course)?;
+                *change = cursor.step(&self.plan)?;
             }
             match *change {
                 None => drop(self.cursors.remove(at)),
@@ -209,7 +209,7 @@ impl Merge {
                     match self.cursors[at].0.key().cmp(self.cursors[first].0.key()) {
                         // The cursor of a newer layer is on the same key, and shadows this row.
                         Ordering::Equal => (self.cursors[at].1, self.dead) = (None, self.dead + 1),
-                        order if order.is_gt() == self.course.is_reverse => first = at,
+                        order if order.is_gt() == self.plan.is_reverse => first = at,
                         _ => {}
                     }
                     at += 1;
@@ -236,7 +236,10 @@ pub(super) fn changes<T, F: FnMut(&[u8], Option<&[u8]>) -> T>(
     let cursors = memtables
         .iter()
         .map(|memtable| MemtableCursor::new(Arc::clone(memtable), NEWEST));
-    let mut merge = Merge::new(cursors.map(Cursor::Memtable), Course::up(start, end, Disk::Wait));
+    let mut merge = Merge::new(
+        cursors.map(Cursor::Memtable),
+        ScanPlan::up(start, end, Disk::Wait),
+    );
     std::iter::from_fn(move || {
         let (at, _) = merge.next_change().expect("only tables fail")?;
         Some(merge.cursors[at].0.with_row(&mut take))

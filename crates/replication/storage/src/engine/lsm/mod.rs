@@ -24,12 +24,12 @@
 //! | `large_values` | value separation |
 //! | `open`, `fjall_upgrade` | opening the directory; upgrading one that fjall wrote |
 
-mod apart;
 mod compact;
-mod dropping;
+mod drop_range;
+mod fjall_upgrade;
 mod flush;
-mod growing;
 mod keys;
+mod large_values;
 mod layers;
 mod locks;
 mod memtable;
@@ -37,15 +37,15 @@ mod merge;
 mod open;
 mod pace;
 mod prepared;
-mod room;
 mod scan;
-mod take_over;
+mod space;
 #[cfg(test)]
 mod tests;
 mod throttle;
+mod tombstone_ranges;
 mod tree;
 mod view;
-mod voids;
+mod writeback;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -57,10 +57,10 @@ use bytes::Bytes;
 use self::compact::Compactor;
 use self::layers::Shared;
 use self::memtable::Memtable;
-use self::merge::Course;
+use self::merge::ScanPlan;
 use self::prepared::Prepared;
 pub use self::prepared::PreparedBatch;
-use self::room::Room;
+use self::space::DiskSpace;
 use self::tree::Disk;
 pub use self::view::LsmSnapshot;
 use super::{
@@ -191,7 +191,7 @@ struct Threads {
 impl Drop for Threads {
     /// The directory is free once the engine, its snapshots and its handles are gone.
     fn drop(&mut self) {
-        self.shared.room.close();
+        self.shared.space.close();
         self.shared.fail("the engine is closed".into());
         for thread in self.running.drain(..) {
             // A panic of the thread has already failed the engine, so writers have seen it.
@@ -246,11 +246,11 @@ impl From<Threads> for LsmEngine {
 impl Threads {
     /// Opens the directory, without starting the flush and compaction threads.
     fn none(path: &Path, options: LsmOptions) -> Result<Self, EngineError> {
-        let room = Arc::new(Room::new(path.to_path_buf()));
-        let tree = open::open(path, &options, &room)?;
+        let space = Arc::new(DiskSpace::new(path.to_path_buf()));
+        let tree = open::open(path, &options, &space)?;
         let shrinker = Shrinker::begin().map_err(|error| EngineError::new("open", error))?;
         Ok(Self {
-            shared: Arc::new(Shared::new(tree, room, options, shrinker)?),
+            shared: Arc::new(Shared::new(tree, space, options, shrinker)?),
             handles: 1.into(),
             running: Vec::new(),
         })
@@ -264,23 +264,23 @@ impl Threads {
         run: fn(&Shared) -> Result<(), EngineError>,
     ) -> Result<(), EngineError> {
         /// Fails the engine when the thread ends, even by a panic.
-        struct Alarm(Arc<Shared>);
+        struct FailOnExit(Arc<Shared>);
 
-        impl Drop for Alarm {
+        impl Drop for FailOnExit {
             fn drop(&mut self) {
                 self.0.fail("a thread of the engine has ended".into());
             }
         }
 
-        let alarm = Alarm(Arc::clone(&self.shared));
+        let guard = FailOnExit(Arc::clone(&self.shared));
         let thread = std::thread::Builder::new().name(name.into()).spawn(move || {
             // Only on Linux does `nice` apply to a single thread. A failure is harmless: other threads just wait
             // longer.
             if cfg!(target_os = "linux") {
                 let _ = rustix::process::nice(nice);
             }
-            if let Err(error) = run(&alarm.0) {
-                alarm.0.fail(format!("{}: {}", error.action, error.reason));
+            if let Err(error) = run(&guard.0) {
+                guard.0.fail(format!("{}: {}", error.action, error.reason));
             }
         });
         self.running
@@ -301,11 +301,11 @@ impl View for LsmEngine {
     }
 
     fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
-        self.snapshot().pairs(Course::up(start, end, Disk::Wait))
+        self.snapshot().pairs(ScanPlan::up(start, end, Disk::Wait))
     }
 
     fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
-        self.snapshot().pairs(Course::down(start, end, Disk::Wait))
+        self.snapshot().pairs(ScanPlan::down(start, end, Disk::Wait))
     }
 
     fn try_get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
@@ -321,11 +321,11 @@ impl View for LsmEngine {
     }
 
     fn try_scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
-        self.snapshot().pairs(Course::up(start, end, Disk::Avoid))
+        self.snapshot().pairs(ScanPlan::up(start, end, Disk::Avoid))
     }
 
     fn try_scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
-        self.snapshot().pairs(Course::down(start, end, Disk::Avoid))
+        self.snapshot().pairs(ScanPlan::down(start, end, Disk::Avoid))
     }
 }
 
@@ -346,8 +346,8 @@ impl Engine for LsmEngine {
         let before = layers.written.changes;
         layers.prepared.push((before, memtable.bytes()));
         layers.note_memtable(&memtable);
-        layers.go_on_with(memtable);
-        self.shared.show(&mut layers);
+        layers.activate(memtable);
+        self.shared.refresh_readers(&mut layers);
         Ok(self.shared.end_batch(layers))
     }
 
@@ -364,11 +364,11 @@ impl Engine for LsmEngine {
     }
 
     fn reserve(&self, bytes: u64) {
-        self.shared.room.reserve(bytes);
+        self.shared.space.reserve(bytes);
     }
 
     fn available_bytes(&self) -> Option<u64> {
-        self.shared.room.available()
+        self.shared.space.available()
     }
 
     fn allow_compression(&self) {
@@ -425,12 +425,12 @@ impl Engine for LsmEngine {
         let layers = &self.shared.current(self.handle).stack;
         let below: u64 = layers.tables.levels[1..].iter().map(|level| level.bytes).sum();
         // A compaction writes its output before it deletes its input, which includes all of level 0.
-        let merge = layers.tables.levels[0].bytes + below.min(compact::MERGED_MAX);
-        layers.unflushed_bytes() as u64 + merge + self.shared.room.reserved()
+        let merge = layers.tables.levels[0].bytes + below.min(compact::COMPACTION_BYTES_MAX);
+        layers.unflushed_bytes() as u64 + merge + self.shared.space.reserved()
     }
 
     fn is_short_of_space(&self, is_short: bool) {
-        self.shared.room.set_short(is_short);
+        self.shared.space.set_short(is_short);
     }
 }
 

@@ -20,9 +20,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::LsmOptions;
-use super::room::Room;
-use super::take_over;
+use super::fjall_upgrade;
+use super::space::DiskSpace;
 use super::tree::{Tree, failed};
+use crate::disk::whole_file::create_folder;
 use crate::engine::EngineError;
 
 const LOCK: &str = "lock";
@@ -32,17 +33,17 @@ const CURRENT: &str = "current";
 /// The size of `current`: number, checksum and a zero byte.
 const CURRENT_BYTES: usize = 8 + 16 + 1;
 
-pub(super) fn open(path: &Path, options: &LsmOptions, room: &Arc<Room>) -> Result<Tree, EngineError> {
+pub(super) fn open(path: &Path, options: &LsmOptions, space: &Arc<DiskSpace>) -> Result<Tree, EngineError> {
     let io = |error| failed("open", path, error);
     check_is_ours(path).map_err(io)?;
     create_folder(path).map_err(io)?;
     let lock = Arc::new(lock(path).map_err(io)?);
-    let open_tree = |tree: &Path| Tree::open(tree, options, room, Arc::clone(&lock));
+    let open_tree = |tree: &Path| Tree::open(tree, options, space, Arc::clone(&lock));
     let tree = path.join(TREE);
     if !tree.try_exists().map_err(io)? {
-        let new = if let Some(old) = take_over::old_tree(path) {
-            renew_list(&old).map_err(io)?;
-            take_over::replay(path, &open_tree(&old)?)?;
+        let new = if let Some(old) = fjall_upgrade::old_tree(path) {
+            rewrite_manifest(&old).map_err(io)?;
+            fjall_upgrade::replay(path, &open_tree(&old)?)?;
             old
         } else {
             // Created under another name and then renamed, so that a crash leaves no half-made tree.
@@ -54,14 +55,14 @@ pub(super) fn open(path: &Path, options: &LsmOptions, room: &Arc<Room>) -> Resul
         let moved = fs::rename(&new, &tree).and_then(|()| sync_folder(path));
         moved.map_err(io)?;
     }
-    take_over::remove_rest(path).map_err(io)?;
-    renew_list(&tree).map_err(io)?;
+    fjall_upgrade::remove_rest(path).map_err(io)?;
+    rewrite_manifest(&tree).map_err(io)?;
     open_tree(&tree)
 }
 
 /// Refuses a directory that holds something else.
 fn check_is_ours(path: &Path) -> io::Result<()> {
-    if path.join(TREE).is_dir() || take_over::old_tree(path).is_some() {
+    if path.join(TREE).is_dir() || fjall_upgrade::old_tree(path).is_some() {
         return Ok(());
     }
     let entries = match fs::read_dir(path) {
@@ -95,7 +96,7 @@ fn lock(path: &Path) -> io::Result<File> {
 }
 
 /// Rewrites the current manifest under a new number, and then `current`.
-fn renew_list(tree: &Path) -> io::Result<()> {
+fn rewrite_manifest(tree: &Path) -> io::Result<()> {
     let damaged = |what: &str| io::Error::new(io::ErrorKind::InvalidData, format!("damaged: {what}"));
     let current = fs::read(tree.join(CURRENT))?;
     let Some((number, checksum)) = current
@@ -136,17 +137,6 @@ fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = File::create(path)?;
     file.write_all(bytes)?;
     file.sync_all()
-}
-
-fn create_folder(path: &Path) -> io::Result<()> {
-    if path.is_dir() {
-        return Ok(());
-    }
-    fs::create_dir_all(path)?;
-    match path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
-        Some(parent) => sync_folder(parent),
-        None => Ok(()),
-    }
 }
 
 pub(super) fn remove_folder(path: &Path) -> io::Result<()> {

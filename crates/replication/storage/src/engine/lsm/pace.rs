@@ -8,38 +8,38 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use super::room::Room;
+use super::space::DiskSpace;
 
 /// Flushes and compactions pause after every this many bytes.
 pub(super) const STRETCH_BYTES: usize = 32 << 10;
 /// How many pauses follow the last write. An idle store works at full speed, but one whose writes are merely delayed
 /// must not, because that would delay them further.
-pub(super) const RESTS_AFTER_WRITE: u64 = 256;
+pub(super) const SLEEPS_AFTER_WRITE: u64 = 256;
 
 /// The rate limiter of the flush thread or the compaction thread. Writers update it.
 #[derive(Debug)]
 pub(super) struct Pace {
     /// The backlog at which the thread stops sleeping. Writes are throttled only well beyond that.
-    restless_from: usize,
+    full_speed_from: usize,
     /// Each unit of backlog below that limit adds this much to a sleep.
     step_us: u64,
-    rest_us: AtomicU64,
-    rests_left: AtomicU64,
+    sleep_us: AtomicU64,
+    sleeps_left: AtomicU64,
     are_writes_slowed: AtomicBool,
 }
 
 /// What a background thread does after each `STRETCH_BYTES`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Break {
+pub(super) enum Pause {
     None,
     /// Yield the CPU.
     Yield,
-    Rest(Duration),
+    Sleep(Duration),
 }
 
 impl Pace {
     /// The backlog is the number of runs in level 0. With four, a compaction processes at most 70 MB/s.
-    pub(super) fn of_merges() -> Self {
+    pub(super) fn of_compactions() -> Self {
         Self::new(12, 60)
     }
 
@@ -48,45 +48,45 @@ impl Pace {
         Self::new(3, 200)
     }
 
-    fn new(restless_from: usize, step_us: u64) -> Self {
+    fn new(full_speed_from: usize, step_us: u64) -> Self {
         Self {
-            restless_from,
+            full_speed_from,
             step_us,
-            rest_us: 0.into(),
-            rests_left: 0.into(),
+            sleep_us: 0.into(),
+            sleeps_left: 0.into(),
             are_writes_slowed: false.into(),
         }
     }
 
     /// Records a write, and the backlog at that time.
     pub(super) fn written(&self, backlog: usize, is_slowed: bool) {
-        let rest_us = self.restless_from.saturating_sub(backlog) as u64 * self.step_us;
-        self.rest_us.store(rest_us, Relaxed);
-        self.rests_left.store(RESTS_AFTER_WRITE, Relaxed);
+        let sleep_us = self.full_speed_from.saturating_sub(backlog) as u64 * self.step_us;
+        self.sleep_us.store(sleep_us, Relaxed);
+        self.sleeps_left.store(SLEEPS_AFTER_WRITE, Relaxed);
         self.are_writes_slowed.store(is_slowed, Relaxed);
     }
 
     /// The next pause. There is none while writes are waiting for this thread or for the space that it frees.
-    pub(super) fn next_break(&self, is_short_of_space: bool) -> Break {
+    pub(super) fn next_pause(&self, is_short_of_space: bool) -> Pause {
         let taken = self
-            .rests_left
+            .sleeps_left
             .fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1));
-        match self.rest_us.load(Relaxed) {
-            _ if is_short_of_space || self.are_writes_slowed.load(Relaxed) => Break::None,
-            us @ 1.. if taken.is_ok() => Break::Rest(Duration::from_micros(us)),
-            _ => Break::Yield,
+        match self.sleep_us.load(Relaxed) {
+            _ if is_short_of_space || self.are_writes_slowed.load(Relaxed) => Pause::None,
+            us @ 1.. if taken.is_ok() => Pause::Sleep(Duration::from_micros(us)),
+            _ => Pause::Yield,
         }
     }
 
     /// Pauses if this range of processed bytes crosses a multiple of `STRETCH_BYTES`.
-    pub(super) fn give_way(&self, bytes: Range<usize>, room: &Room) {
+    pub(super) fn pause_if_due(&self, bytes: Range<usize>, space: &DiskSpace) {
         if bytes.start / STRETCH_BYTES == bytes.end / STRETCH_BYTES {
             return;
         }
-        match self.next_break(room.is_short()) {
-            Break::None => {}
-            Break::Yield => std::thread::yield_now(),
-            Break::Rest(time) => std::thread::sleep(time),
+        match self.next_pause(space.is_short()) {
+            Pause::None => {}
+            Pause::Yield => std::thread::yield_now(),
+            Pause::Sleep(time) => std::thread::sleep(time),
         }
     }
 }

@@ -7,9 +7,9 @@ use bytes::Bytes;
 
 use super::locks::{read, write};
 use super::memtable::MemtableCursor;
-use super::merge::{Change, Course, Cursor, Merge};
+use super::merge::{Change, Cursor, Merge, ScanPlan};
+use super::tombstone_ranges::{DELETES_MIN, TombstoneRange, successor};
 use super::view::LsmSnapshot;
-use super::voids::{DELETES_MIN, Void, behind};
 use crate::engine::{EngineError, Pair};
 
 /// Skipping this many tombstones costs no more than the initial seek.
@@ -28,14 +28,14 @@ pub(super) struct Scan {
 }
 
 impl Scan {
-    pub(super) fn new(snapshot: LsmSnapshot, course: Course) -> Self {
+    pub(super) fn new(snapshot: LsmSnapshot, plan: ScanPlan) -> Self {
         let cursor = |(memtable, batch)| Cursor::Memtable(MemtableCursor::new(Arc::clone(memtable), batch));
         let cursors = snapshot
             .memtables()
             .map(cursor)
             .chain(snapshot.tables().cursors());
         Self {
-            merge: Merge::new(cursors, course),
+            merge: Merge::new(cursors, plan),
             snapshot,
             pairs: 0,
             deletes: 0,
@@ -51,7 +51,7 @@ impl Scan {
         let cursor = self.merge.cursor(at);
         let (key, mut value) = (cursor.key(), cursor.value().expect("a put has a value"));
         if let Cursor::Run(_) = cursor {
-            value = self.snapshot.tables().value(key, value, self.merge.course.disk)?;
+            value = self.snapshot.tables().value(key, value, self.merge.plan.disk)?;
         }
         Ok(Some((Bytes::copy_from_slice(key), value)))
     }
@@ -71,31 +71,31 @@ impl Scan {
                 if passed == LOOKS_EVERY {
                     first.clone_from(&last);
                 } else if passed % NOTES_EVERY == 0 {
-                    self.note_void([&first, &last], NOTES_EVERY);
+                    self.note_range([&first, &last], NOTES_EVERY);
                 }
-                self.leap_from(&last)?;
+                self.skip_known_ranges(&last)?;
             }
         };
         if passed > DELETES_MIN {
-            let (start, end) = self.merge.course.range();
+            let (start, end) = self.merge.plan.range();
             let put = found.map(|(at, _)| self.merge.cursor(at).key());
-            let border = match (put, self.merge.course.is_reverse) {
-                (Some(put), true) => behind(put),
+            let border = match (put, self.merge.plan.is_reverse) {
+                (Some(put), true) => successor(put),
                 (Some(put), false) => put.to_vec(),
                 (None, true) => start.to_vec(),
                 (None, false) if end.is_empty() => last,
                 (None, false) => end.to_vec(),
             };
-            self.note_void([&first, &border], passed % NOTES_EVERY);
+            self.note_range([&first, &border], passed % NOTES_EVERY);
         }
         Ok(found)
     }
 
-    fn note_void(&self, mut borders: [&[u8]; 2], worth: u64) {
+    fn note_range(&self, mut borders: [&[u8]; 2], worth: u64) {
         borders.sort_unstable();
         let [start, end] = borders.map(Bytes::copy_from_slice);
         let (memtable, batch) = self.snapshot.memtables().next().expect("one takes the writes");
-        write(&memtable.voids).insert(Void {
+        write(&memtable.tombstone_ranges).insert(TombstoneRange {
             start,
             end,
             batch,
@@ -104,30 +104,32 @@ impl Scan {
     }
 
     /// Skips ahead over the tombstone ranges, of any layer, that cover the key just passed.
-    fn leap_from(&mut self, key: &[u8]) -> Result<(), EngineError> {
-        let is_reverse = self.merge.course.is_reverse;
-        let far_end = |void: &Void| {
+    fn skip_known_ranges(&mut self, key: &[u8]) -> Result<(), EngineError> {
+        let is_reverse = self.merge.plan.is_reverse;
+        let far_end = |range: &TombstoneRange| {
             if is_reverse {
-                void.start.clone()
+                range.start.clone()
             } else {
-                void.end.clone()
+                range.end.clone()
             }
         };
         let mut layer = 0;
         for (memtable, batch) in self.snapshot.memtables() {
-            let void = read(&memtable.voids).ahead_of(key, is_reverse).cloned();
-            if let Some(void) = void.filter(|void| void.batch <= batch) {
-                let far = far_end(&void);
-                let gained = memtable.next_gain(key, void.batch, is_reverse);
-                let near = gained.filter(|gained| self.merge.course.is_short_of(gained, &far));
+            let range = read(&memtable.tombstone_ranges)
+                .ahead_of(key, is_reverse)
+                .cloned();
+            if let Some(range) = range.filter(|range| range.batch <= batch) {
+                let far = far_end(&range);
+                let gained = memtable.next_gain(key, range.batch, is_reverse);
+                let near = gained.filter(|gained| self.merge.plan.is_short_of(gained, &far));
                 self.merge
-                    .leap(layer..layer + 1, near.as_deref().unwrap_or(&far))?;
-                self.merge.leap(layer + 1..usize::MAX, &far)?;
+                    .skip_to(layer..layer + 1, near.as_deref().unwrap_or(&far))?;
+                self.merge.skip_to(layer + 1..usize::MAX, &far)?;
             }
             layer += 1;
         }
-        match self.snapshot.voids().ahead_of(key, is_reverse) {
-            Some(void) => self.merge.leap(layer..usize::MAX, &far_end(void)),
+        match self.snapshot.tombstone_ranges().ahead_of(key, is_reverse) {
+            Some(range) => self.merge.skip_to(layer..usize::MAX, &far_end(range)),
             None => Ok(()),
         }
     }

@@ -2,7 +2,7 @@
 //! disk.
 
 mod reads;
-mod voids;
+mod tombstone_ranges;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use super::pace::{Break, Pace, RESTS_AFTER_WRITE, STRETCH_BYTES};
+use super::pace::{Pace, Pause, SLEEPS_AFTER_WRITE, STRETCH_BYTES};
 use super::tree::Step;
 use super::*;
 
@@ -98,7 +98,7 @@ fn a_snapshot_outlives_merges_and_dropped_ranges_and_then_their_files_go() {
     }
     engine.durability().make_durable().unwrap();
     let tables = || engine.shared.layers().tables.levels.clone();
-    engine.shared.tree.merge_all(MIB).unwrap();
+    engine.shared.tree.compact_all(MIB).unwrap();
     engine.shared.publish(None).unwrap();
     assert!((0..600).all(|n| snapshot.get(&key(n)).unwrap() == Some(value(n))));
     assert!(
@@ -128,7 +128,7 @@ fn nobody_waits_while_a_list_of_tables_is_written() {
     }
     engine.durability().make_durable().unwrap();
     let shared = Arc::clone(&engine.shared);
-    shared.tree.holding_list(|| {
+    shared.tree.holding_manifest_lock(|| {
         put(&mut engine, 300, Some(value(300))).unwrap();
         assert_eq!(engine.get(&key(7)).unwrap(), Some(value(7)));
         assert_eq!(engine.scan(b"", b"").count(), 301);
@@ -190,7 +190,7 @@ fn a_disk_without_room_holds_writes_back_and_then_counts_as_failed() {
     for is_closed in [true, false] {
         let mut engine = scratch.open();
         let shared = Arc::clone(&engine.shared);
-        shared.room.capacity.store(1, Ordering::Relaxed);
+        shared.space.capacity.store(1, Ordering::Relaxed);
         assert!(!engine.is_behind());
         let written = (0..)
             .take_while(|n| *n < 400)
@@ -203,13 +203,13 @@ fn a_disk_without_room_holds_writes_back_and_then_counts_as_failed() {
             waiting.join().unwrap().unwrap_err();
             continue;
         }
-        shared.room.capacity.store(0, Ordering::Relaxed);
+        shared.space.capacity.store(0, Ordering::Relaxed);
         wait_until("flushed", || !engine.is_behind());
-        shared.room.capacity.store(1, Ordering::Relaxed);
+        shared.space.capacity.store(1, Ordering::Relaxed);
         let error = (0..)
             .find_map(|n| put(&mut engine, n, Some(value(n))).err())
             .unwrap();
-        assert!(error.to_string().contains("no room"), "{error}");
+        assert!(error.to_string().contains("the disk is full"), "{error}");
         assert!(shared.layers().unflushed_bytes() < 33 << 20);
     }
 }
@@ -220,20 +220,24 @@ fn a_full_disk_takes_deletes_and_gives_space_back() {
     let scratch = Scratch::new("full");
     let mut engine = scratch.open();
     let (keys, capacity) = (6_000, 120 * MIB);
-    engine.shared.room.capacity.store(capacity, Ordering::Relaxed);
+    engine.shared.space.capacity.store(capacity, Ordering::Relaxed);
     // In an order in which each table has keys from everywhere.
     for n in 0..keys {
         put(&mut engine, n * 7_919 % keys, Some(value(n))).unwrap();
     }
     engine.durability().make_durable().unwrap();
-    let room = Arc::clone(&engine.shared.room);
-    assert!(!room.has_for_merge(keys * 8192), "{:?} left", room.available());
+    let space = Arc::clone(&engine.shared.space);
+    assert!(
+        !space.has_for_compaction(keys * 8192),
+        "{:?} left",
+        space.available()
+    );
     engine.is_short_of_space(true);
     for n in (0..keys).filter(|n| n % 8 > 0) {
         put(&mut engine, n, None).unwrap();
     }
     let left = capacity - keys / 8 * 8192 - 12 * MIB;
-    wait_until("space", || room.available() > Some(left));
+    wait_until("space", || space.available() > Some(left));
     assert_eq!(engine.scan(b"", b"").count() as u64, keys / 8);
     engine.is_short_of_space(false);
     put(&mut engine, 1, Some(value(1))).unwrap();
@@ -252,12 +256,12 @@ fn deleted_data_goes_step_by_step() {
         put(&mut engine, n * 7_919 % keys, Some(value(n))).unwrap();
     }
     engine.durability().make_durable().unwrap();
-    shared.tree.merge_all(MIB).unwrap();
+    shared.tree.compact_all(MIB).unwrap();
     for n in (0..keys).filter(|n| n % 3 > 0) {
         put(&mut engine, n, None).unwrap();
     }
     engine.durability().make_durable().unwrap();
-    assert_eq!(compactor.bring_down().unwrap(), Some(Step::Done));
+    assert_eq!(compactor.compact_to_last_level().unwrap(), Some(Step::Done));
     let (alive, bytes) = (keys / 3 * 8192, shared.layers().tables.bytes());
     assert!(bytes < alive + alive / 8, "{bytes} bytes, {alive} are alive");
     assert_eq!(engine.scan(b"", b"").count() as u64, keys.div_ceil(3));
@@ -275,14 +279,14 @@ fn tables_move_into_a_level_that_a_dropped_range_has_emptied() {
             put(&mut engine, n, Some(value(n))).unwrap();
         }
         engine.durability().make_durable().unwrap();
-        shared.tree.merge(1, 1).unwrap();
+        shared.tree.compact(1, 1).unwrap();
     }
     shared
         .tree
         .drop_tables(crate::engine::bounds(&key(1), &key(2)).unwrap())
         .unwrap();
     assert_eq!(last_levels(), [1, 0]);
-    shared.tree.merge(1, 1).unwrap();
+    shared.tree.compact(1, 1).unwrap();
     assert_eq!(last_levels(), [0, 1]);
     assert_eq!(
         shared
@@ -311,7 +315,7 @@ fn a_few_deletes_of_large_values_give_their_space_back() {
         put(&mut engine, n, Some(value)).unwrap();
     }
     engine.durability().make_durable().unwrap();
-    shared.tree.merge_all(MIB).unwrap();
+    shared.tree.compact_all(MIB).unwrap();
     for n in (0..=5_000).step_by(5) {
         put(&mut engine, n, None).unwrap();
     }
@@ -333,7 +337,7 @@ fn a_single_delete_of_a_very_large_value_gives_its_space_back() {
         put(&mut engine, n, Some(vec![7; len].into())).unwrap();
     }
     engine.durability().make_durable().unwrap();
-    shared.tree.merge_all(MIB).unwrap();
+    shared.tree.compact_all(MIB).unwrap();
     put(&mut engine, 7, None).unwrap();
     engine.durability().make_durable().unwrap();
     Arc::get_mut(&mut engine.threads)
@@ -407,7 +411,7 @@ fn a_sample_tells_what_is_alive_although_values_differ_in_size() {
         let shared = Arc::clone(&engine.shared);
         let mut dice = quorate_random::SplitMix64::new(seed);
         let rewrite = || {
-            shared.tree.merge_all(MIB).unwrap();
+            shared.tree.compact_all(MIB).unwrap();
             shared.publish(None).unwrap();
         };
         // The first round ends in the last level, whose indexes are partitioned. Then each seed deletes more.
@@ -445,7 +449,7 @@ fn writes_are_slowed_and_flushes_go_on_while_merges_are_behind() {
     let scratch = Scratch::new("slowed");
     let mut engine = scratch.open_without_merges(options());
     let shared = Arc::clone(&engine.shared);
-    let _merging = shared.room.merging();
+    let _compacting = shared.space.compacting();
     let delay_ms = |bytes: u64| shared.layers().delay(bytes as usize, MIB as usize).as_millis();
     let mut delays = Vec::new();
     for n in 0..28 {
@@ -461,24 +465,24 @@ fn writes_are_slowed_and_flushes_go_on_while_merges_are_behind() {
 fn merges_rest_after_a_write_and_the_less_the_more_runs_wait() {
     let scratch = Scratch::new("paced");
     let mut engine = scratch.open_without_merges(options());
-    let pace = Arc::clone(&engine.shared.tree.merges);
+    let pace = Arc::clone(&engine.shared.tree.compactions);
     let mut breaks = Vec::new();
     for n in 0..22 {
         put(&mut engine, 0, Some(value(n))).unwrap();
         engine.durability().make_durable().unwrap();
-        breaks.push(pace.next_break(false));
-        assert_eq!(pace.next_break(true), Break::None, "write {n}");
+        breaks.push(pace.next_pause(false));
+        assert_eq!(pace.next_pause(true), Pause::None, "write {n}");
     }
-    let rest = |us| Break::Rest(Duration::from_micros(us));
+    let rest = |us| Pause::Sleep(Duration::from_micros(us));
     assert_eq!(
         [0, 4, 11, 12, 20, 21].map(|runs| breaks[runs]),
         [
             rest(720),
             rest(480),
             rest(60),
-            Break::Yield,
-            Break::Yield,
-            Break::None
+            Pause::Yield,
+            Pause::Yield,
+            Pause::None
         ]
     );
 }
@@ -492,13 +496,13 @@ fn flushes_and_merges_take_the_rests_that_a_write_gives_them_and_no_more() {
         engine.durability().make_durable().unwrap();
     }
     let tree = &engine.shared.tree;
-    assert_eq!(tree.merge_all(MIB).unwrap(), Step::Done);
-    let rests_left = |pace: &Pace| {
-        let breaks = (0..2 * RESTS_AFTER_WRITE).map(|_| pace.next_break(false));
-        breaks.take_while(|next| matches!(next, Break::Rest(_))).count() as u64
+    assert_eq!(tree.compact_all(MIB).unwrap(), Step::Done);
+    let sleeps_left = |pace: &Pace| {
+        let breaks = (0..2 * SLEEPS_AFTER_WRITE).map(|_| pace.next_pause(false));
+        breaks.take_while(|next| matches!(next, Pause::Sleep(_))).count() as u64
     };
-    assert_eq!(rests_left(&tree.flushes), RESTS_AFTER_WRITE - 1);
-    assert_eq!(rests_left(&tree.merges), RESTS_AFTER_WRITE - 2);
+    assert_eq!(sleeps_left(&tree.flushes), SLEEPS_AFTER_WRITE - 1);
+    assert_eq!(sleeps_left(&tree.compactions), SLEEPS_AFTER_WRITE - 2);
 }
 
 #[test]
@@ -522,7 +526,7 @@ fn a_scan_keeps_its_files_through_a_merge() {
     engine.durability().make_durable().unwrap();
     let (scan, before) = (engine.scan(b"", b""), files(&scratch.0));
     let read = Arc::downgrade(&engine.shared.layers().tables);
-    engine.shared.tree.merge_all(MIB).unwrap();
+    engine.shared.tree.compact_all(MIB).unwrap();
     engine.shared.publish(None).unwrap();
     engine.shared.delete_files().unwrap();
     assert!(read.strong_count() > 0 && files(&scratch.0) > before);
@@ -576,7 +580,7 @@ fn the_cache_keeps_nothing_of_tables_that_are_gone() {
     for _ in 0..2 {
         assert!((0..300).all(|n| engine.get(&key(n)).unwrap() == Some(value(n))));
         assert!(engine.figures().cache_data_bytes > 2 * MIB);
-        assert_eq!(shared.tree.merge_all(MIB).unwrap(), Step::Done);
+        assert_eq!(shared.tree.compact_all(MIB).unwrap(), Step::Done);
         shared.publish(None).unwrap();
         shared.delete_files().unwrap();
         assert_eq!(engine.figures().cache_data_bytes, 0);
@@ -598,7 +602,7 @@ fn large_values_come_and_go_like_others_and_leave_nothing() {
         let mut before = (engine.snapshot(), model.clone());
         for turn in 0..150 {
             let [key, other] = [(); 2].map(|()| keys[dice.below(keys.len() as u64) as usize].clone());
-            let marker = Bytes::from_static(super::apart::MARKER);
+            let marker = Bytes::from_static(super::large_values::MARKER);
             let values = [
                 Some(large(turn)),
                 Some(large(turn)),

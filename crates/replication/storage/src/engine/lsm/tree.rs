@@ -41,11 +41,11 @@ use self::file::TableFile;
 use self::reader::Reader;
 use self::run::Run;
 pub(super) use self::run::RunCursor;
-use super::growing::{Growing, Writeback};
 use super::locks::{locked, read};
-use super::merge::{Course, Cursor, Merge};
+use super::merge::{Cursor, Merge, ScanPlan};
 use super::pace::Pace;
-use super::room::Room;
+use super::space::DiskSpace;
+use super::writeback::{TableWatcher, Writeback};
 use super::{EngineFigures, LsmOptions};
 use crate::disk;
 use crate::engine::{Bounds, EngineError};
@@ -53,7 +53,7 @@ use crate::engine::{Bounds, EngineError};
 /// The folder of the tables; each file's name is the table's number.
 const TABLES: &str = "tables";
 /// Flushes and compactions check the free disk space after every this many bytes.
-const LOOKED_AFTER_BYTES: usize = 256 << 10;
+const CHECK_EVERY_BYTES: usize = 256 << 10;
 const SMALL_CACHE_BYTES: u64 = 1 << 30;
 
 /// An immutable version of the tables, which keeps its files alive. Dropping the last reference deletes the files that
@@ -109,7 +109,7 @@ impl Tables {
 
     /// The live keys of `[start, end)`, including the engine's internal ones.
     pub(super) fn keys(&self, start: &[u8], end: &[u8]) -> impl Iterator<Item = Result<Bytes, EngineError>> {
-        let mut merge = Merge::new(self.cursors(), Course::up(start, end, Disk::Wait));
+        let mut merge = Merge::new(self.cursors(), ScanPlan::up(start, end, Disk::Wait));
         std::iter::from_fn(move || {
             Some(
                 merge
@@ -180,7 +180,7 @@ pub(super) enum Step {
     /// Nothing had to be done, or the engine is being closed.
     Nothing,
     /// The disk has too little free space. Nothing has changed.
-    NoRoom,
+    NoSpace,
 }
 
 pub(super) struct Tree {
@@ -192,9 +192,9 @@ pub(super) struct Tree {
     /// See [`Tables::note_skipped`].
     skipped: Arc<AtomicU64>,
     path: PathBuf,
-    room: Arc<Room>,
-    growing: Growing,
-    pub(super) merges: Arc<Pace>,
+    space: Arc<DiskSpace>,
+    watcher: TableWatcher,
+    pub(super) compactions: Arc<Pace>,
     pub(super) flushes: Pace,
     seqno: SequenceNumberCounter,
     visible: SequenceNumberCounter,
@@ -210,16 +210,16 @@ impl Tree {
     pub(super) fn open(
         path: &Path,
         options: &LsmOptions,
-        room: &Arc<Room>,
+        space: &Arc<DiskSpace>,
         lock: Arc<File>,
     ) -> Result<Self, EngineError> {
         let counters = [(); 2].map(|()| SequenceNumberCounter::default());
         let [seqno, visible] = counters.clone();
         let filter = |policy| FilterPolicyEntry::Bloom(policy);
-        let guard = Arc::new(Guard {
-            room: Arc::clone(room),
-            pace: Arc::new(Pace::of_merges()),
-            growing: OnceLock::new(),
+        let hooks = Arc::new(HookFactory {
+            space: Arc::clone(space),
+            pace: Arc::new(Pace::of_compactions()),
+            watcher: OnceLock::new(),
         });
         let open_files = Arc::new(DescriptorTable::new(options.open_files.max(10)));
         let config = Config::new(path, seqno.clone(), visible.clone())
@@ -233,13 +233,13 @@ impl Tree {
                 filter(BloomConstructionPolicy::FalsePositiveRate(0.0001)),
                 filter(BloomConstructionPolicy::BitsPerKey(10.0)),
             ]))
-            .with_compaction_filter_factory(Some(Arc::clone(&guard) as Arc<dyn Factory>));
+            .with_compaction_filter_factory(Some(Arc::clone(&hooks) as Arc<dyn Factory>));
         let tree = match config.open() {
             Ok(AnyTree::Standard(tree)) => tree,
             Ok(AnyTree::Blob(_)) => return Err(failed("open", path, "not a tree of this engine")),
             Err(error) => return Err(failed("open", path, error)),
         };
-        let growing = guard.growing.get_or_init(|| Growing {
+        let watcher = hooks.watcher.get_or_init(|| TableWatcher {
             folder: path.join(TABLES),
             ids: tree.table_id_counter.clone(),
             neighbor: Arc::clone(&lock),
@@ -256,9 +256,9 @@ impl Tree {
             open_files,
             skipped: Arc::default(),
             path: path.to_path_buf(),
-            room: Arc::clone(room),
-            growing: growing.clone(),
-            merges: Arc::clone(&guard.pace),
+            space: Arc::clone(space),
+            watcher: watcher.clone(),
+            compactions: Arc::clone(&hooks.pace),
             flushes: Pace::of_flushes(),
             seqno,
             visible,
@@ -329,19 +329,19 @@ impl Tree {
         }
         let _writing = locked(&self.writing);
         let seqno = self.seqno.next();
-        let writeback = self.growing.write_back();
+        let writeback = self.watcher.write_back();
         let mut bytes = 0;
         let items = changes.map(|Item(mut item)| {
             let before = bytes;
             bytes += item.key.user_key.len() + item.value.len();
-            self.flushes.give_way(before..bytes, &self.room);
-            if bytes >= LOOKED_AFTER_BYTES {
+            self.flushes.pause_if_due(before..bytes, &self.space);
+            if bytes >= CHECK_EVERY_BYTES {
                 bytes = 0;
-                if self.room.is_closing() {
+                if self.space.is_closing() {
                     return Err(closed());
                 }
                 // Check here too: the size of a dropped range's tombstones is not known in advance.
-                if !self.room.has(0) {
+                if !self.space.has(0) {
                     return Err(io::Error::from(io::ErrorKind::StorageFull).into());
                 }
             }
@@ -351,10 +351,10 @@ impl Tree {
         let tables = match self.tree().flush_to_tables(items) {
             Ok(Some((tables, _))) => tables,
             Ok(None) => Vec::new(),
-            Err(_) if self.room.is_closing() => return Ok(Step::Nothing),
+            Err(_) if self.space.is_closing() => return Ok(Step::Nothing),
             Err(error) if is_full(&error) => {
                 self.has_leftovers.store(true, Ordering::Release);
-                return Ok(Step::NoRoom);
+                return Ok(Step::NoSpace);
             }
             Err(error) => return Err(failed(ACTION, &self.path, error)),
         };
@@ -372,14 +372,14 @@ impl Tree {
 
     /// Runs one leveled compaction or trivial move, if level 0 has `runs` runs or a lower level exceeds its target
     /// size. The targets follow from both arguments; with 0 runs, every level but the last must be empty.
-    pub(super) fn merge(&self, runs: u8, table_bytes: u64) -> Result<Step, EngineError> {
+    pub(super) fn compact(&self, runs: u8, table_bytes: u64) -> Result<Step, EngineError> {
         let strategy = Leveled::default().with_l0_threshold(runs);
         let strategy = Arc::new(strategy.with_table_target_size(table_bytes));
         self.changing(|| self.tree().compact(strategy, self.visible.get()))
     }
 
     /// A full compaction: rewrites all live data and drops the rest.
-    pub(super) fn merge_all(&self, table_bytes: u64) -> Result<Step, EngineError> {
+    pub(super) fn compact_all(&self, table_bytes: u64) -> Result<Step, EngineError> {
         self.changing(|| self.tree().major_compact(table_bytes, self.visible.get()))
     }
 
@@ -400,21 +400,21 @@ impl Tree {
         self.begin_to_compress();
         let before = self.tree().current_version().id();
         let changed = change();
-        self.check_device("merge")?;
+        self.check_device("compaction")?;
         match changed {
             Ok(()) if self.tree().current_version().id() == before => Ok(Step::Nothing),
             Ok(()) => Ok(Step::Done),
-            Err(_) if self.room.is_closing() => Ok(Step::Nothing),
+            Err(_) if self.space.is_closing() => Ok(Step::Nothing),
             Err(error) if is_full(&error) => {
                 self.has_leftovers.store(true, Ordering::Release);
-                Ok(Step::NoRoom)
+                Ok(Step::NoSpace)
             }
-            Err(error) => Err(failed("merge", &self.path, error)),
+            Err(error) => Err(failed("compaction", &self.path, error)),
         }
     }
 
     fn check_device(&self, action: &'static str) -> Result<(), EngineError> {
-        let failure = self.growing.failure.get();
+        let failure = self.watcher.failure.get();
         failure.map_or(Ok(()), |error| Err(failed(action, &self.path, error)))
     }
 
@@ -443,7 +443,7 @@ impl Tree {
                 }
             })
         });
-        removed.map_err(|error| failed("merge", &self.path, error))
+        removed.map_err(|error| failed("compaction", &self.path, error))
     }
 
     /// Releases all versions except the newest and those still referenced.
@@ -456,7 +456,7 @@ impl Tree {
 
     /// Runs `meanwhile` under the lock that the tree holds while it writes a manifest.
     #[cfg(test)]
-    pub(super) fn holding_list(&self, meanwhile: impl FnOnce()) {
+    pub(super) fn holding_manifest_lock(&self, meanwhile: impl FnOnce()) {
         let tree = self.tree();
         let _held = tree.get_version_history_lock();
         meanwhile();
@@ -517,52 +517,52 @@ pub(super) fn failed(action: &'static str, path: &Path, error: impl std::fmt::Di
 
 /// A compaction filter that keeps every item. It serves as a hook to pace a compaction, and to abort it when disk space
 /// runs low or the engine is closing.
-struct Guard {
-    room: Arc<Room>,
+struct HookFactory {
+    space: Arc<DiskSpace>,
     pace: Arc<Pace>,
     /// Set once the tree is open.
-    growing: OnceLock<Growing>,
+    watcher: OnceLock<TableWatcher>,
 }
 
-struct Merging {
-    room: Arc<Room>,
+struct CompactionHook {
+    space: Arc<DiskSpace>,
     pace: Arc<Pace>,
-    growing: Growing,
+    watcher: TableWatcher,
     _writeback: Writeback,
     bytes: usize,
 }
 
-impl Factory for Guard {
+impl Factory for HookFactory {
     fn name(&self) -> &str {
-        "room on the disk"
+        "disk space"
     }
 
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
-        let growing = self.growing.get().expect("only an open tree merges");
-        Box::new(Merging {
-            room: Arc::clone(&self.room),
+        let watcher = self.watcher.get().expect("only an open tree merges");
+        Box::new(CompactionHook {
+            space: Arc::clone(&self.space),
             pace: Arc::clone(&self.pace),
-            growing: growing.clone(),
-            _writeback: growing.write_back(),
+            watcher: watcher.clone(),
+            _writeback: watcher.write_back(),
             bytes: 0,
         })
     }
 }
 
-impl CompactionFilter for Merging {
+impl CompactionFilter for CompactionHook {
     fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
         let before = self.bytes;
         self.bytes += item.key().len() + item.value()?.len();
-        self.pace.give_way(before..self.bytes, &self.room);
-        if self.bytes >= LOOKED_AFTER_BYTES {
+        self.pace.pause_if_due(before..self.bytes, &self.space);
+        if self.bytes >= CHECK_EVERY_BYTES {
             self.bytes = 0;
-            if let Some(error) = self.growing.failure.get() {
+            if let Some(error) = self.watcher.failure.get() {
                 return Err(io::Error::other(error.clone()).into());
             }
-            if self.room.is_closing() {
+            if self.space.is_closing() {
                 return Err(closed());
             }
-            if !self.room.has_for_merge(0) {
+            if !self.space.has_for_compaction(0) {
                 return Err(io::Error::from(io::ErrorKind::StorageFull).into());
             }
         }

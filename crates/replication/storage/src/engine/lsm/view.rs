@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::apart::around_own;
+use super::large_values::around_own;
 use super::memtable::{Hash, Memtable, NEWEST};
-use super::merge::Course;
+use super::merge::ScanPlan;
 use super::scan::Scan;
+use super::tombstone_ranges::TombstoneRanges;
 use super::tree::{Disk, Tables};
-use super::voids::Voids;
 use crate::engine::{EngineError, Pairs, View};
 
 /// An immutable list of the layers. Every flush and compaction replaces it.
@@ -19,7 +19,7 @@ pub(super) struct Stack {
     pub(super) memtables: Vec<Arc<Memtable>>,
     pub(super) tables: Arc<Tables>,
     /// The tombstone ranges of the tables.
-    pub(super) voids: Arc<Voids>,
+    pub(super) tombstone_ranges: Arc<TombstoneRanges>,
 }
 
 impl Stack {
@@ -50,7 +50,7 @@ impl Current {
     }
 
     pub(super) fn snapshot(&self) -> LsmSnapshot {
-        LsmSnapshot(Arc::new(Moment {
+        LsmSnapshot(Arc::new(PinnedLayers {
             stack: Arc::clone(&self.stack),
             batch: self.stack.memtables[0].pin(),
         }))
@@ -60,15 +60,15 @@ impl Current {
 /// A consistent snapshot of an [`LsmEngine`](super::LsmEngine). It keeps the directory locked, and its tables' files
 /// alive.
 #[derive(Clone)]
-pub struct LsmSnapshot(Arc<Moment>);
+pub struct LsmSnapshot(Arc<PinnedLayers>);
 
-struct Moment {
+struct PinnedLayers {
     stack: Arc<Stack>,
     /// Pinned in the first memtable.
     batch: u64,
 }
 
-impl Drop for Moment {
+impl Drop for PinnedLayers {
     fn drop(&mut self) {
         self.stack.memtables[0].unpin(self.batch);
     }
@@ -79,8 +79,8 @@ impl LsmSnapshot {
         &self.0.stack.tables
     }
 
-    pub(super) fn voids(&self) -> &Voids {
-        &self.0.stack.voids
+    pub(super) fn tombstone_ranges(&self) -> &TombstoneRanges {
+        &self.0.stack.tombstone_ranges
     }
 
     /// The memtables, newest first, each with the batch number at which to read it.
@@ -100,16 +100,16 @@ impl LsmSnapshot {
         }
     }
 
-    pub(super) fn pairs(self, course: Course) -> Pairs<'static> {
-        let (start, end) = course.range();
+    pub(super) fn pairs(self, plan: ScanPlan) -> Pairs<'static> {
+        let (start, end) = plan.range();
         let mut parts = around_own(start, end);
         if parts == [None, Some((start, end))] {
-            return Box::new(Scan::new(self, course));
+            return Box::new(Scan::new(self, plan));
         }
-        if course.is_reverse {
+        if plan.is_reverse {
             parts.reverse();
         }
-        let scan = |(start, end)| Scan::new(self.clone(), course.through(start, end));
+        let scan = |(start, end)| Scan::new(self.clone(), plan.through(start, end));
         Box::new(parts.map(|part| part.map(scan)).into_iter().flatten().flatten())
     }
 }
@@ -120,11 +120,11 @@ impl View for LsmSnapshot {
     }
 
     fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
-        self.clone().pairs(Course::up(start, end, Disk::Wait))
+        self.clone().pairs(ScanPlan::up(start, end, Disk::Wait))
     }
 
     fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
-        self.clone().pairs(Course::down(start, end, Disk::Wait))
+        self.clone().pairs(ScanPlan::down(start, end, Disk::Wait))
     }
 
     fn try_get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
@@ -132,10 +132,10 @@ impl View for LsmSnapshot {
     }
 
     fn try_scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
-        self.clone().pairs(Course::up(start, end, Disk::Avoid))
+        self.clone().pairs(ScanPlan::up(start, end, Disk::Avoid))
     }
 
     fn try_scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
-        self.clone().pairs(Course::down(start, end, Disk::Avoid))
+        self.clone().pairs(ScanPlan::down(start, end, Disk::Avoid))
     }
 }

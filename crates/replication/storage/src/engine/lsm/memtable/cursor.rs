@@ -8,7 +8,7 @@ use super::order::Gap;
 use super::stripe::Value;
 use super::{Memtable, Row};
 use crate::engine::lsm::locks::read;
-use crate::engine::lsm::merge::{Change, Course};
+use crate::engine::lsm::merge::{Change, ScanPlan};
 
 pub(in super::super) struct MemtableCursor {
     memtable: Arc<Memtable>,
@@ -39,24 +39,24 @@ impl MemtableCursor {
     }
 
     /// Moves to the first key of the scan, or else to the next key. The caller checks for the end of the range.
-    pub(in super::super) fn step(&mut self, course: &Course) -> Option<Change> {
+    pub(in super::super) fn step(&mut self, plan: &ScanPlan) -> Option<Change> {
         let memtable = &*self.memtable;
         let order = read(&memtable.order.0);
         match self.len.replace(order.len()) {
             None => {
-                self.gap = course
+                self.gap = plan
                     .origin()
                     .map_or_else(|| order.end(), |key| order.seek(key, memtable))
             }
             Some(len) if len == order.len() => {}
             Some(_) => {
                 self.gap = order.seek(&self.key, memtable);
-                if !course.is_reverse {
+                if !plan.is_reverse {
                     order.forward(&mut self.gap);
                 }
             }
         }
-        self.row = if course.is_reverse {
+        self.row = if plan.is_reverse {
             order.back(&mut self.gap)
         } else {
             order.forward(&mut self.gap)

@@ -8,7 +8,7 @@
 use super::arena::Place;
 use super::{Memtable, Row, STRIPES};
 use crate::engine::lsm::keys::{head, word};
-use crate::engine::lsm::voids::behind;
+use crate::engine::lsm::tombstone_ranges::successor;
 
 const SLOTS: usize = 64;
 /// The last slot is a sentinel with the highest head, which stands for all free slots. So every search takes the same
@@ -23,7 +23,7 @@ pub(super) const KEY_BYTES: usize = size_of::<Node>() / (FANOUT * 2 / 3);
 #[derive(Clone, Copy, Default)]
 struct Entry {
     head: u128,
-    neck: u64,
+    next_word: u64,
     place: Place,
     /// The key's stripe, plus `STRIPES` times the child of an inner node.
     links: u32,
@@ -112,13 +112,13 @@ impl Node {
 
     #[inline(never)]
     fn seek_among_alike(&self, from: usize, key: &[u8], keys: &Memtable) -> usize {
-        let (head, neck) = (head(key), word(key, 16));
+        let (head, next_word) = (head(key), word(key, 16));
         from + self.sorted[from..self.len].partition_point(|at| {
             let entry = &self.entries[usize::from(*at) % SLOTS];
             entry.head == head
                 && entry
-                    .neck
-                    .cmp(&neck)
+                    .next_word
+                    .cmp(&next_word)
                     .then_with(|| keys.compare(entry.row(), key))
                     .is_lt()
         })
@@ -166,7 +166,7 @@ impl Order {
         self.stamp(&path, gap, batch);
         let entry = Entry {
             head: head(key),
-            neck: word(key, 16),
+            next_word: word(key, 16),
             place: row.place,
             links: row.stripe as u32,
         };
@@ -178,7 +178,7 @@ impl Order {
     pub(super) fn note_gain(&mut self, key: &[u8], batch: u64, keys: &Memtable) {
         let mut path = [Gap::default(); HEIGHT_MAX];
         // The gap before a key may be in the previous leaf.
-        let gap = self.descend(&behind(key), keys, &mut path);
+        let gap = self.descend(&successor(key), keys, &mut path);
         self.stamp(&path, gap, batch);
     }
 

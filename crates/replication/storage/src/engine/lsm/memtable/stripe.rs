@@ -43,7 +43,7 @@ impl Value<'_> {
 #[derive(Clone, Copy)]
 struct Version {
     older: Place,
-    room: u32,
+    capacity: u32,
     len: u32,
     batch: u64,
 }
@@ -54,7 +54,7 @@ impl Version {
         let header = &record[..VERSION_HEADER];
         Self {
             older: link(header),
-            room: u32::from_ne_bytes(field(header, 4)),
+            capacity: u32::from_ne_bytes(field(header, 4)),
             len: u32::from_ne_bytes(field(header, 8)),
             batch: u64::from_ne_bytes(field(header, 12)),
         }
@@ -64,7 +64,7 @@ impl Version {
     fn header(self) -> [u8; VERSION_HEADER] {
         let mut header = [0; VERSION_HEADER];
         set_link(&mut header, self.older);
-        header[4..8].copy_from_slice(&self.room.to_ne_bytes());
+        header[4..8].copy_from_slice(&self.capacity.to_ne_bytes());
         header[8..12].copy_from_slice(&self.len.to_ne_bytes());
         header[12..].copy_from_slice(&self.batch.to_ne_bytes());
         header
@@ -113,7 +113,7 @@ impl Stripe {
         };
         let version = Version {
             older: NOWHERE,
-            room: value.len() as u32,
+            capacity: value.len() as u32,
             len,
             batch,
         };
@@ -148,19 +148,19 @@ impl Stripe {
                 (kept, replaced_in) = (place, old.batch);
             } else {
                 set_link(self.arena.at_mut(kept), old.older);
-                if old.room >= new.room {
-                    free = Some((place, old.room));
+                if old.capacity >= new.capacity {
+                    free = Some((place, old.capacity));
                 }
             }
-            has_grown |= old.room < new.room;
+            has_grown |= old.capacity < new.capacity;
             place = old.older;
         }
-        (place, new.room) = free.unwrap_or_else(|| {
-            let room = new.room + if has_grown { new.room / 4 } else { 0 };
-            let len = VERSION_HEADER + room as usize;
+        (place, new.capacity) = free.unwrap_or_else(|| {
+            let capacity = new.capacity + if has_grown { new.capacity / 4 } else { 0 };
+            let len = VERSION_HEADER + capacity as usize;
             let (place, chunk) = self.arena.allocate(len);
             chunk.resize(chunk.len() + len, 0);
-            (place, room)
+            (place, capacity)
         });
         let key = self.arena.at_mut(key);
         new.older = link(key);

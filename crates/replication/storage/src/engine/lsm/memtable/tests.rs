@@ -7,7 +7,7 @@ use std::sync::Arc;
 use quorate_random::SplitMix64;
 
 use super::*;
-use crate::engine::lsm::merge::{Change, Course};
+use crate::engine::lsm::merge::{Change, ScanPlan};
 use crate::engine::lsm::tree::Disk;
 
 fn get(memtable: &Memtable, key: &[u8], batch: u64) -> Option<Option<Bytes>> {
@@ -42,28 +42,28 @@ fn each_pinned_batch_reads_as_an_ordered_map_did_then() {
             if scans.len() < 4 && dice.below(20) == 0 {
                 let (batch, from) = (memtable.pin(), kind(dice.next_u64(), dice.below(2 * nth + 1)));
                 let all = model.clone().into_iter();
-                let (course, left): (_, Vec<_>) = match dice.below(3) {
-                    0 => (Course::down(b"", b"", Disk::Wait), all.collect()),
+                let (plan, left): (_, Vec<_>) = match dice.below(3) {
+                    0 => (ScanPlan::down(b"", b"", Disk::Wait), all.collect()),
                     1 => (
-                        Course::down(b"", &from, Disk::Wait),
+                        ScanPlan::down(b"", &from, Disk::Wait),
                         all.filter(|row| row.0 < from).collect(),
                     ),
                     _ => (
-                        Course::up(&from, b"", Disk::Wait),
+                        ScanPlan::up(&from, b"", Disk::Wait),
                         all.rev().filter(|row| row.0 >= from).collect(),
                     ),
                 };
                 scans.push((
                     MemtableCursor::new(Arc::clone(&memtable), batch),
                     batch,
-                    course,
+                    plan,
                     left,
                 ));
             }
             // Each scan takes a few steps between two batches.
-            scans.retain_mut(|(cursor, batch, course, left)| {
+            scans.retain_mut(|(cursor, batch, plan, left)| {
                 (0..8).all(|_| {
-                    let change = cursor.step(course);
+                    let change = cursor.step(plan);
                     let row = change.map(|_| (cursor.key().to_vec(), cursor.value()));
                     if change == Some(Change::Later) {
                         assert_eq!(get(&memtable, cursor.key(), *batch), None);
@@ -114,7 +114,7 @@ fn half_a_batch_holds_no_lock_and_does_not_show() {
             let mut cursor = MemtableCursor::new(Arc::clone(&memtable), batch);
             assert_eq!(
                 cursor
-                    .step(&Course::up(b"", b"", Disk::Wait))
+                    .step(&ScanPlan::up(b"", b"", Disk::Wait))
                     .and_then(|_| cursor.value()),
                 before
             );

@@ -21,7 +21,7 @@ fn flush(engine: &mut LsmEngine, batch: WriteBatch) {
 }
 
 fn rewrite(engine: &LsmEngine) {
-    engine.shared.tree.merge_all(MIB).unwrap();
+    engine.shared.tree.compact_all(MIB).unwrap();
     engine.shared.publish(None).unwrap();
     engine.shared.delete_files().unwrap();
 }

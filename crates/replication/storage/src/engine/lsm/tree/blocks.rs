@@ -126,7 +126,7 @@ impl<T: Cached> Blocks<T> {
 
     /// Caches these filter or index blocks, as long as that evicts no others.
     pub(super) fn preload(self: &Arc<Self>, file: &TableFile) -> Result<(), EngineError> {
-        let mut fitting = (0..self.len()).take_while(|_| self.cache.has_room_for_indexes());
+        let mut fitting = (0..self.len()).take_while(|_| self.cache.can_preload_indexes());
         fitting.try_for_each(|at| self.with(at, file, Disk::Wait, |_| ()))
     }
 }

@@ -84,7 +84,7 @@ impl Cache {
     }
 
     /// Whether there is space to preload more filters and indexes.
-    pub(super) fn has_room_for_indexes(&self) -> bool {
+    pub(super) fn can_preload_indexes(&self) -> bool {
         self.bytes(Class::Index) < self.share(Class::Index) / 8 * 7
     }
 

@@ -7,7 +7,7 @@ use super::reader::{Part, Reader};
 use super::rows::Rows;
 use crate::engine::EngineError;
 use crate::engine::lsm::keys::SortedKeys;
-use crate::engine::lsm::merge::{Change, Course};
+use crate::engine::lsm::merge::{Change, ScanPlan};
 
 /// A scan adds at most this much of each run to the block cache, so that a backup or Raft snapshot does not evict what
 /// clients read.
@@ -62,20 +62,20 @@ impl RunCursor {
     }
 
     /// Moves to the first key of the scan, or else to the next key. The caller checks for the end of the range.
-    pub(in super::super) fn step(&mut self, course: &Course) -> Result<Option<Change>, EngineError> {
+    pub(in super::super) fn step(&mut self, plan: &ScanPlan) -> Result<Option<Change>, EngineError> {
         let mut row = self
             .block
             .as_ref()
-            .and_then(|(_, rows)| beside(self.row, rows.len(), course));
+            .and_then(|(_, rows)| neighbor(self.row, rows.len(), plan));
         self.row = loop {
             if let Some(row) = row {
                 break row;
             }
-            let Some(rows) = self.next_block(course)? else {
+            let Some(rows) = self.next_block(plan)? else {
                 return Ok(None);
             };
-            let before = course.origin().map_or(rows.len(), |key| rows.seek(key));
-            row = if course.is_reverse {
+            let before = plan.origin().map_or(rows.len(), |key| rows.seek(key));
+            row = if plan.is_reverse {
                 before.checked_sub(1)
             } else {
                 (before < rows.len()).then_some(before)
@@ -98,40 +98,40 @@ impl RunCursor {
         self.block.as_ref().expect("it has stepped").1.row(self.row)
     }
 
-    fn next_block(&mut self, course: &Course) -> Result<Option<&Rows>, EngineError> {
+    fn next_block(&mut self, plan: &ScanPlan) -> Result<Option<&Rows>, EngineError> {
         loop {
             let current = self.block.take().map(|(at, _)| at);
             if let (Some(table), Some((_, part))) = (self.table, &self.part)
-                && let Some(at) = next(current, &part.last_keys, course)
+                && let Some(at) = next(current, &part.last_keys, plan)
             {
                 let file = &self.run.tables[table].file;
                 let rows = if self.read_bytes < CACHED_BYTES_MAX {
-                    part.with(at, file, course.disk, Rows::clone)?
+                    part.with(at, file, plan.disk, Rows::clone)?
                 } else {
-                    part.peek(at, file, course.disk)?
+                    part.peek(at, file, plan.disk)?
                 };
                 self.read_bytes += rows.bytes();
                 return Ok(Some(&self.block.insert((at, rows)).1));
             }
-            if !self.next_part(course)? {
+            if !self.next_part(plan)? {
                 return Ok(None);
             }
         }
     }
 
-    fn next_part(&mut self, course: &Course) -> Result<bool, EngineError> {
+    fn next_part(&mut self, plan: &ScanPlan) -> Result<bool, EngineError> {
         loop {
             let current = self.part.take().map(|(at, _)| at);
             if let Some(table) = self.table.map(|at| &self.run.tables[at])
-                && let Some(at) = next(current, &table.index.last_keys, course)
+                && let Some(at) = next(current, &table.index.last_keys, plan)
             {
-                let (_, end) = course.range();
+                let (_, end) = plan.range();
                 if end.is_empty() || table.first_key() < end {
-                    self.part = Some((at, table.index.with(at, &table.file, course.disk, Part::clone)?));
+                    self.part = Some((at, table.index.with(at, &table.file, plan.disk, Part::clone)?));
                     return Ok(true);
                 }
             }
-            self.table = next(self.table, &self.run.last_keys, course);
+            self.table = next(self.table, &self.run.last_keys, plan);
             if self.table.is_none() {
                 return Ok(false);
             }
@@ -141,22 +141,22 @@ impl RunCursor {
 
 /// Given the last keys of a list of tables, partitions or blocks, returns the one that the scan visits after `current`
 /// (or first), unless it is outside the range.
-fn next(current: Option<usize>, last_keys: &SortedKeys, course: &Course) -> Option<usize> {
+fn next(current: Option<usize>, last_keys: &SortedKeys, plan: &ScanPlan) -> Option<usize> {
     let at = match current {
-        Some(at) => beside(at, last_keys.len(), course)?,
+        Some(at) => neighbor(at, last_keys.len(), plan)?,
         None => {
-            let first = course.origin().and_then(|key| last_keys.seek(key));
-            first.or(course.is_reverse.then(|| last_keys.len() - 1))?
+            let first = plan.origin().and_then(|key| last_keys.seek(key));
+            first.or(plan.is_reverse.then(|| last_keys.len() - 1))?
         }
     };
-    let border = if course.is_reverse { Some(at) } else { current };
+    let border = if plan.is_reverse { Some(at) } else { current };
     border
-        .is_none_or(|border| !course.ends_before(last_keys.get(border)))
+        .is_none_or(|border| !plan.ends_before(last_keys.get(border)))
         .then_some(at)
 }
 
-fn beside(at: usize, len: usize, course: &Course) -> Option<usize> {
-    if course.is_reverse {
+fn neighbor(at: usize, len: usize, plan: &ScanPlan) -> Option<usize> {
+    if plan.is_reverse {
         at.checked_sub(1)
     } else {
         (at + 1 < len).then_some(at + 1)

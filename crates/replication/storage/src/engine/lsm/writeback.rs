@@ -19,9 +19,9 @@ use lsm_tree::SequenceNumberCounter;
 
 use crate::disk::{begin_to_write, is_full};
 
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_EVERY: Duration = Duration::from_millis(5);
 /// A table that has not grown by a piece in this many polls is considered complete.
-const LOOKS_IN_VAIN: u32 = 1000;
+const IDLE_POLLS_MAX: u32 = 1000;
 /// Less is not worth a request to the device.
 const PIECE_BYTES: u64 = 256 << 10;
 /// The device's cache is emptied once this many bytes were written back.
@@ -29,7 +29,7 @@ const SYNCED_FROM: u64 = 2 << 20;
 
 /// Finds the tables that a tree is writing.
 #[derive(Clone)]
-pub(super) struct Growing {
+pub(super) struct TableWatcher {
     pub(super) folder: PathBuf,
     /// The tree's counter of table numbers, which are also the file names.
     pub(super) ids: SequenceNumberCounter,
@@ -62,14 +62,14 @@ struct Table {
     path: PathBuf,
     /// Writeback has been started up to this offset.
     begun_bytes: u64,
-    looks_in_vain: u32,
+    idle_polls: u32,
 }
 
-impl Growing {
+impl TableWatcher {
     /// Starts a thread that writes back all tables created from now on. If no thread can be spawned, syncs just take
     /// longer.
     pub(super) fn write_back(&self) -> Writeback {
-        let (growing, (alive, dropped)) = (self.clone(), channel());
+        let (watcher, (alive, dropped)) = (self.clone(), channel());
         let mut progress = Progress {
             next_id: self.ids.get(),
             ..Progress::default()
@@ -77,14 +77,14 @@ impl Growing {
         let thread = std::thread::Builder::new()
             .name("engine-write".into())
             .spawn(move || {
-                while dropped.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
-                    growing.look(&mut progress);
+                while dropped.recv_timeout(POLL_EVERY) == Err(RecvTimeoutError::Timeout) {
+                    watcher.poll(&mut progress);
                 }
             });
         Writeback(thread.ok().map(|thread| (alive, thread)))
     }
 
-    fn look(&self, progress: &mut Progress) {
+    fn poll(&self, progress: &mut Progress) {
         // Sync first: the writeback started by the previous poll has reached the device by now.
         if progress.unsynced_bytes >= SYNCED_FROM {
             progress.unsynced_bytes = 0;
@@ -99,20 +99,20 @@ impl Growing {
         progress.tables.extend((progress.next_id..end).map(|id| Table {
             path: self.folder.join(id.to_string()),
             begun_bytes: 0,
-            looks_in_vain: 0,
+            idle_polls: 0,
         }));
         progress.next_id = end;
         progress.tables.retain_mut(|table| {
             let bytes = fs::metadata(&table.path).map_or(0, |about| about.len());
-            table.looks_in_vain += 1;
+            table.idle_polls += 1;
             if bytes >= table.begun_bytes + PIECE_BYTES
                 && let Ok(file) = File::open(&table.path)
             {
                 begin_to_write(&file, table.begun_bytes..bytes);
                 progress.unsynced_bytes += bytes - table.begun_bytes;
-                (table.begun_bytes, table.looks_in_vain) = (bytes, 0);
+                (table.begun_bytes, table.idle_polls) = (bytes, 0);
             }
-            table.looks_in_vain < LOOKS_IN_VAIN
+            table.idle_polls < IDLE_POLLS_MAX
         });
     }
 }
@@ -125,15 +125,15 @@ mod tests {
     fn a_table_is_followed_from_before_it_has_a_file_and_through_pauses() {
         let folder = std::env::temp_dir().join(format!("quorate-growing-{}", std::process::id()));
         fs::create_dir_all(&folder).unwrap();
-        let growing = Growing {
+        let watcher = TableWatcher {
             neighbor: Arc::new(File::create(folder.join("lock")).unwrap()),
             ids: SequenceNumberCounter::new(0),
             failure: Arc::default(),
             folder,
         };
-        let (id, mut progress) = (growing.ids.next(), Progress::default());
-        growing.look(&mut progress);
-        let table = File::create(growing.folder.join(id.to_string())).unwrap();
+        let (id, mut progress) = (watcher.ids.next(), Progress::default());
+        watcher.poll(&mut progress);
+        let table = File::create(watcher.folder.join(id.to_string())).unwrap();
         // In KiB: the table's size, the part written back, and the part of that which awaits a sync.
         for (size, begun, unsynced) in [
             (100, 0, 0),
@@ -141,9 +141,9 @@ mod tests {
             (3000, 3000, 3000),
             (3500, 3500, 500),
         ] {
-            (0..100).for_each(|_| growing.look(&mut progress));
+            (0..100).for_each(|_| watcher.poll(&mut progress));
             table.set_len(size << 10).unwrap();
-            growing.look(&mut progress);
+            watcher.poll(&mut progress);
             assert_eq!(
                 (
                     progress.tables[0].begun_bytes >> 10,
@@ -152,8 +152,8 @@ mod tests {
                 (begun, unsynced)
             );
         }
-        (0..LOOKS_IN_VAIN).for_each(|_| growing.look(&mut progress));
+        (0..IDLE_POLLS_MAX).for_each(|_| watcher.poll(&mut progress));
         assert!(progress.tables.is_empty());
-        fs::remove_dir_all(&growing.folder).unwrap();
+        fs::remove_dir_all(&watcher.folder).unwrap();
     }
 }

@@ -39,7 +39,7 @@ fn deletes_are_passed_once_through_writes_and_flushes() {
 }
 
 #[test]
-fn snapshots_of_any_age_read_as_their_maps_among_voids() {
+fn snapshots_of_any_age_read_as_their_maps_among_tombstone_ranges() {
     const KEYS: u64 = 6000;
     let scratch = Scratch::new("voids");
     let mut engine = scratch.open_without_merges(LsmOptions::default());
@@ -70,7 +70,7 @@ fn snapshots_of_any_age_read_as_their_maps_among_voids() {
         if dice.below(60) == 0 {
             engine.durability().make_durable().unwrap();
             if dice.below(4) == 0 {
-                engine.shared.tree.merge_all(MIB).unwrap();
+                engine.shared.tree.compact_all(MIB).unwrap();
                 engine.shared.publish(None).unwrap();
             }
         }

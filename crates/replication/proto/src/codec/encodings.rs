@@ -223,7 +223,7 @@ impl<A: Wire, B: Wire> Wire for (A, B) {
 /// the input could hold is not trusted further than this; longer lists grow as their elements arrive.
 const RESERVED_MAX: usize = 1024;
 
-pub(crate) fn put_list<'a, T: Wire<Form> + 'a, Form>(
+pub(crate) fn put_list<'a, T: Wire<Encoding> + 'a, Encoding>(
     out: &mut Vec<u8>,
     items: impl ExactSizeIterator<Item = &'a T>,
 ) {
@@ -231,7 +231,7 @@ pub(crate) fn put_list<'a, T: Wire<Form> + 'a, Form>(
     items.for_each(|item| item.put(out));
 }
 
-fn take_list<T: Wire<Form>, Form>(
+fn take_list<T: Wire<Encoding>, Encoding>(
     reader: &mut Reader<'_>,
     what: &'static str,
 ) -> Result<Vec<T>, DecodeError> {

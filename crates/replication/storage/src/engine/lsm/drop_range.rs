@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::apart::{around_own, own_ranges};
 use super::keys::head;
+use super::large_values::{around_own, own_ranges};
 use super::layers::{Layers, Shared};
 use super::memtable::Memtable;
 use super::merge::changes;
@@ -24,7 +24,7 @@ const LOOKS_PER_DELETE: usize = 4;
 
 /// The progress of a range drop.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Below {
+enum DropState {
     /// The memtables may still have keys of the range, which flushes may add to the tables.
     Unknown,
     /// The memtables are done: the compaction thread can start on the tables.
@@ -34,7 +34,7 @@ enum Below {
     Empty,
 }
 
-pub(super) struct Dropping {
+pub(super) struct RangeDrop {
     start: Bytes,
     end: Bytes,
     /// The range's bounds as 16-byte prefixes, for a fast test: after a `FLUSHALL`, every written key is checked
@@ -42,10 +42,10 @@ pub(super) struct Dropping {
     heads: RangeInclusive<u128>,
     /// The memtables' keys before this one have been deleted.
     next: Bytes,
-    below: Below,
+    state: DropState,
 }
 
-impl Dropping {
+impl RangeDrop {
     fn is(&self, start: &[u8], end: &[u8]) -> bool {
         self.start == start && self.end == end
     }
@@ -57,7 +57,7 @@ impl Dropping {
     /// Restarts the drop, because a value was written into the range meanwhile.
     fn start_over(&mut self) {
         self.next = self.start.clone();
-        self.below = Below::Unknown;
+        self.state = DropState::Unknown;
     }
 }
 
@@ -69,7 +69,7 @@ impl Layers {
             .dropping
             .iter_mut()
             .filter(|range| range.heads.contains(&head) && range.has(key));
-        hit.for_each(Dropping::start_over);
+        hit.for_each(RangeDrop::start_over);
     }
 
     /// Restarts the drop of every range in which this memtable has a key.
@@ -86,17 +86,17 @@ impl Layers {
 
     /// Deletes up to `limit` further keys of the range from the memtables, and returns how many. Once none is left, the
     /// range is due for the compaction thread.
-    fn delete_next(&mut self, dropping: &mut Dropping, limit: usize) -> usize {
+    fn delete_next(&mut self, dropping: &mut RangeDrop, limit: usize) -> usize {
         let memtables: Vec<_> = self.memtables().cloned().collect();
         let found = changes(&memtables, &dropping.next, &dropping.end, |key, value| {
             (Bytes::copy_from_slice(key), value.is_some())
         });
         let mut keys = Vec::new();
-        dropping.below = Below::Due;
+        dropping.state = DropState::Due;
         for (looks, (key, is_alive)) in found.enumerate() {
             if is_alive && keys.len() == limit || looks / LOOKS_PER_DELETE > limit {
                 dropping.next = key;
-                dropping.below = Below::Unknown;
+                dropping.state = DropState::Unknown;
                 break;
             }
             keys.extend(is_alive.then_some(key));
@@ -114,26 +114,26 @@ impl Shared {
         }
         let mut layers = self.layers_to_change("drop range", 0)?;
         if layers.forget_recent() > 0 {
-            self.show(&mut layers);
+            self.refresh_readers(&mut layers);
         }
         let heads = head(start)..=if end.is_empty() { u128::MAX } else { head(end) };
         let known = layers
             .dropping
             .extract_if(.., |dropping| dropping.heads == heads && dropping.is(start, end))
             .next();
-        let mut dropping = known.unwrap_or_else(|| Dropping {
+        let mut dropping = known.unwrap_or_else(|| RangeDrop {
             start: Bytes::copy_from_slice(start),
             end: Bytes::copy_from_slice(end),
             heads,
             next: Bytes::copy_from_slice(start),
-            below: Below::Unknown,
+            state: DropState::Unknown,
         });
         let mut deleted = 0;
-        if dropping.below == Below::Unknown {
+        if dropping.state == DropState::Unknown {
             deleted = layers.delete_next(&mut dropping, limit);
-            self.ask_to_merge(&mut layers);
+            self.request_compaction(&mut layers);
         }
-        let is_left = dropping.below != Below::Empty;
+        let is_left = dropping.state != DropState::Empty;
         if is_left {
             layers.dropping.push(dropping);
         }
@@ -147,8 +147,8 @@ impl Shared {
     pub(super) fn clear_tables(&self) -> Result<bool, EngineError> {
         let mut ranges = Vec::new();
         for dropping in &mut self.layers().dropping {
-            if dropping.below == Below::Due {
-                dropping.below = Below::Underway;
+            if dropping.state == DropState::Due {
+                dropping.state = DropState::Underway;
                 ranges.push((dropping.start.clone(), dropping.end.clone()));
             }
         }
@@ -189,18 +189,18 @@ impl Shared {
         if let Some(error) = error {
             return Err(error);
         }
-        if step != Step::NoRoom {
+        if step != Step::NoSpace {
             step = self.tree.write(tables.deletes_of_own(&own)?)?;
         }
         self.publish(None)?;
-        let below = if step == Step::NoRoom {
-            Below::Due
+        let state = if step == Step::NoSpace {
+            DropState::Due
         } else {
-            Below::Empty
+            DropState::Empty
         };
         for dropping in &mut self.layers().dropping {
-            if dropping.below == Below::Underway {
-                dropping.below = below;
+            if dropping.state == DropState::Underway {
+                dropping.state = state;
             }
         }
         Ok(true)

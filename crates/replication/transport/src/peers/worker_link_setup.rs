@@ -91,7 +91,7 @@ impl<M: PeerCodec> Peers<M> {
             };
             worker_link.greet(&self.greeting(GreetingBody::Hello(answer)));
         }
-        (worker_link.worker_link_of, worker_link.phase) = (place, Phase::Resting);
+        (worker_link.worker_link_of, worker_link.phase) = (place, Phase::Parked);
         Ok(())
     }
 

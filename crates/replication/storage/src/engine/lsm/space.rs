@@ -8,11 +8,11 @@ use crate::disk;
 /// Always kept free for manifests, which are written whenever a table is added or removed.
 const KEPT_FREE: u64 = 8 << 20;
 /// Compactions leave this much free for flushes and the Raft log, which must not stop.
-const MERGES_LEAVE: u64 = 64 << 20;
+const COMPACTIONS_LEAVE: u64 = 64 << 20;
 
 /// Free space and related flags, shared by the engine's threads.
 #[derive(Debug)]
-pub(super) struct Room {
+pub(super) struct DiskSpace {
     path: PathBuf,
     /// Bytes that others will soon write to the disk.
     reserved: AtomicU64,
@@ -20,21 +20,21 @@ pub(super) struct Room {
     is_used_up: AtomicBool,
     /// The store is short of space, and accepts only writes that free some.
     is_short: AtomicBool,
-    is_merging: AtomicBool,
+    is_compacting: AtomicBool,
     is_closing: AtomicBool,
     /// A limit on the directory's size, for tests; 0 for none.
     #[cfg(test)]
     pub(super) capacity: AtomicU64,
 }
 
-impl Room {
+impl DiskSpace {
     pub(super) fn new(path: PathBuf) -> Self {
         Self {
             path,
             reserved: AtomicU64::new(0),
             is_used_up: AtomicBool::new(false),
             is_short: AtomicBool::new(false),
-            is_merging: AtomicBool::new(false),
+            is_compacting: AtomicBool::new(false),
             is_closing: AtomicBool::new(false),
             #[cfg(test)]
             capacity: AtomicU64::new(0),
@@ -66,8 +66,8 @@ impl Room {
     }
 
     /// Whether a compaction may write this many bytes without using the reserves.
-    pub(super) fn has_for_merge(&self, bytes: u64) -> bool {
-        let others = MERGES_LEAVE.saturating_add(self.reserved());
+    pub(super) fn has_for_compaction(&self, bytes: u64) -> bool {
+        let others = COMPACTIONS_LEAVE.saturating_add(self.reserved());
         self.free()
             .is_none_or(|free| free >= bytes.saturating_add(others))
     }
@@ -93,13 +93,13 @@ impl Room {
     }
 
     /// Marks a compaction as running until the guard is dropped.
-    pub(super) fn merging(&self) -> Merging<'_> {
-        self.is_merging.store(true, Ordering::Relaxed);
-        Merging(self)
+    pub(super) fn compacting(&self) -> CompactionGuard<'_> {
+        self.is_compacting.store(true, Ordering::Relaxed);
+        CompactionGuard(self)
     }
 
-    pub(super) fn is_merging(&self) -> bool {
-        self.is_merging.load(Ordering::Relaxed)
+    pub(super) fn is_compacting(&self) -> bool {
+        self.is_compacting.load(Ordering::Relaxed)
     }
 
     /// Aborts compactions and ends all waiting for space.
@@ -112,11 +112,11 @@ impl Room {
     }
 }
 
-pub(super) struct Merging<'a>(&'a Room);
+pub(super) struct CompactionGuard<'a>(&'a DiskSpace);
 
-impl Drop for Merging<'_> {
+impl Drop for CompactionGuard<'_> {
     fn drop(&mut self) {
-        self.0.is_merging.store(false, Ordering::Relaxed);
+        self.0.is_compacting.store(false, Ordering::Relaxed);
     }
 }
 

@@ -31,7 +31,7 @@ pub(super) const MARKER: &[u8] = b"\xffapart\x9c\x47";
 const VALUE: u8 = 0;
 const NOTE: u8 = 1;
 /// The first key after the internal keys.
-const BEHIND_OWN: &[u8] = &[OWN[0], OWN[1] + 1];
+const AFTER_OWN: &[u8] = &[OWN[0], OWN[1] + 1];
 const PREFIX_BYTES: usize = OWN.len() + 1;
 
 /// `[start, end)`; an empty `end` is the end of the key space.
@@ -49,14 +49,14 @@ fn fits(key: &[u8]) -> bool {
     PREFIX_BYTES + key.len() < KEY_BYTES_MAX
 }
 
-fn goes_apart(key: &[u8], value: Option<&[u8]>) -> bool {
+fn is_separated(key: &[u8], value: Option<&[u8]>) -> bool {
     value.is_some_and(|value| value.len() >= LARGE_BYTES) && fits(key)
 }
 
 /// Splits `[start, end)` into the parts before and after the internal keys. An empty part is `None`.
 pub(super) fn around_own<'a>(start: &'a [u8], end: &'a [u8]) -> [Option<(&'a [u8], &'a [u8])>; 2] {
     let first_end = if end.is_empty() { OWN } else { end.min(OWN) };
-    [(start, first_end), (start.max(BEHIND_OWN), end)]
+    [(start, first_end), (start.max(AFTER_OWN), end)]
         .map(|(start, end)| bounds(start, end).map(|_| (start, end)))
 }
 
@@ -101,7 +101,7 @@ impl Tables {
                 .any(|memtable| memtable.value_bytes_max() >= LARGE_BYTES)
         {
             let look = |key: &[u8], value: Option<&[u8]>| {
-                if goes_apart(key, value)
+                if is_separated(key, value)
                     || has_notes && fits(key) && self.row(&own(NOTE, key), Disk::Wait)?.is_some()
                 {
                     keys.push(Bytes::copy_from_slice(key));
@@ -116,7 +116,7 @@ impl Tables {
                     .iter()
                     .find_map(|memtable| memtable.get(Hash::of(&key), &key, NEWEST))
                     .flatten();
-                let large = newest.as_deref().filter(|value| goes_apart(&key, Some(value)));
+                let large = newest.as_deref().filter(|value| is_separated(&key, Some(value)));
                 Item::new(
                     &own(kind, &key),
                     if kind == VALUE {
@@ -129,7 +129,7 @@ impl Tables {
         });
         Ok(changes(memtables, b"", OWN, marked)
             .chain(own_rows)
-            .chain(changes(memtables, BEHIND_OWN, b"", marked)))
+            .chain(changes(memtables, AFTER_OWN, b"", marked)))
     }
 
     /// Tombstones for the rows left in these internal ranges. A value and its note are always deleted together, even if
@@ -152,7 +152,7 @@ impl Tables {
 fn marked(key: &[u8], value: Option<&[u8]>) -> Item {
     Item::new(
         key,
-        if goes_apart(key, value) {
+        if is_separated(key, value) {
             Some(MARKER)
         } else {
             value

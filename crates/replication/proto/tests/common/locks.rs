@@ -7,7 +7,7 @@ use quorate_storage::ShardId;
 use super::Gen;
 
 /// The number of kinds that [`Gen::lock_message`] generates.
-pub(crate) const HOLD_MESSAGES: u64 = 9;
+pub(crate) const LOCK_MESSAGES: u64 = 9;
 
 /// The number of kinds that [`Gen::coordinator_message`] generates.
 pub(crate) const COORDINATOR_MESSAGES: u64 = 5;
@@ -50,7 +50,7 @@ impl Gen {
         .into_body(kind.is_multiple_of(2));
         self.request(body)
     }
-    pub(crate) fn hold_message(&mut self, kind: u64) -> PeerMessage {
+    pub(crate) fn lock_message(&mut self, kind: u64) -> PeerMessage {
         let (at, batch, lock_token) = (self.slot_address(), self.batch_id(), self.lock_token());
         let answered = |answer| {
             PeerMessage::Response(Response {
@@ -58,7 +58,7 @@ impl Gen {
                 outcome: Outcome::Done(answer),
             })
         };
-        let body = match kind % HOLD_MESSAGES {
+        let body = match kind % LOCK_MESSAGES {
             0 => ForwardBody::Read(Query::LockSlots(Box::new(self.hold()))),
             1 => ForwardBody::Read(Query::Release(Box::new(Release {
                 at,

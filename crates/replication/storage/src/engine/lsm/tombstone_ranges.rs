@@ -28,13 +28,13 @@ pub(super) const DELETES_MIN: u64 = 32;
 const UPKEEP: u64 = 4;
 /// The memory limit for the ranges of one layer, and the overhead of each besides its keys.
 const BYTES_MAX: usize = 4 << 20;
-const VOID_BYTES: usize = 192;
+const RANGE_BYTES: usize = 192;
 /// When the cache is full, the range of least worth among this many is evicted.
 const CANDIDATES: usize = 8;
 
 /// A key range `[start, end)` that holds no value.
 #[derive(Clone)]
-pub(super) struct Void {
+pub(super) struct TombstoneRange {
     pub(super) start: Bytes,
     pub(super) end: Bytes,
     /// The batch of its memtable at which the range was found. Unused for the tables' ranges.
@@ -43,33 +43,33 @@ pub(super) struct Void {
     pub(super) worth: u64,
 }
 
-impl Void {
+impl TombstoneRange {
     fn bytes(&self) -> usize {
-        VOID_BYTES + self.start.len() + self.end.len()
+        RANGE_BYTES + self.start.len() + self.end.len()
     }
 }
 
 /// The tombstone ranges of one layer. They do not overlap.
 #[derive(Clone, Default)]
-pub(super) struct Voids {
-    by_start: BTreeMap<Bytes, Void>,
+pub(super) struct TombstoneRanges {
+    by_start: BTreeMap<Bytes, TombstoneRange>,
     bytes: usize,
 }
 
-impl Voids {
+impl TombstoneRanges {
     pub(super) fn is_empty(&self) -> bool {
         self.by_start.is_empty()
     }
 
     /// The range that a scan passes through when it continues from `key`.
-    pub(super) fn ahead_of(&self, key: &[u8], is_reverse: bool) -> Option<&Void> {
+    pub(super) fn ahead_of(&self, key: &[u8], is_reverse: bool) -> Option<&TombstoneRange> {
         let bound = if is_reverse { Excluded(key) } else { Included(key) };
-        let (_, void) = self.by_start.range::<[u8], _>((Unbounded, bound)).next_back()?;
-        (key < &void.end[..] || is_reverse && key == void.end).then_some(void)
+        let (_, range) = self.by_start.range::<[u8], _>((Unbounded, bound)).next_back()?;
+        (key < &range.end[..] || is_reverse && key == range.end).then_some(range)
     }
 
     /// Inserts a range. It replaces the overlapping parts of others, and inherits a share of their worth.
-    pub(super) fn insert(&mut self, mut new: Void) {
+    pub(super) fn insert(&mut self, mut new: TombstoneRange) {
         // The end of a scan can be far longer than a key.
         if new.start >= new.end || new.bytes() > BYTES_MAX / 16 {
             return;
@@ -80,18 +80,18 @@ impl Voids {
             let mut old = self.remove(&start.clone());
             old.worth /= 1 + u64::from(old.start < new.start) + u64::from(new.end < old.end);
             new.worth += old.worth;
-            self.add(Void {
+            self.add(TombstoneRange {
                 end: new.start.clone(),
                 ..old.clone()
             });
-            self.add(Void {
+            self.add(TombstoneRange {
                 start: new.end.clone(),
                 ..old
             });
         }
         while self.bytes + new.bytes() > BYTES_MAX {
-            let behind = self.by_start.range(new.end.clone()..).chain(&self.by_start);
-            let least = behind.take(CANDIDATES).min_by_key(|(_, void)| void.worth);
+            let following = self.by_start.range(new.end.clone()..).chain(&self.by_start);
+            let least = following.take(CANDIDATES).min_by_key(|(_, range)| range.worth);
             let start = least.expect("a single void always fits").0.clone();
             self.remove(&start);
         }
@@ -100,23 +100,23 @@ impl Voids {
 
     /// The tables' ranges after `memtable` has been flushed into them.
     pub(super) fn after_flush(mut self, memtable: &Arc<Memtable>) -> Self {
-        let found = read(&memtable.voids).clone();
-        found.by_start.into_values().for_each(|void| self.insert(void));
+        let found = read(&memtable.tombstone_ranges).clone();
+        found.by_start.into_values().for_each(|range| self.insert(range));
         let mut left = Self::default();
-        for void in self.by_start.into_values() {
+        for range in self.by_start.into_values() {
             let put = |key: &[u8], value: Option<&[u8]>| value.map(|_| Bytes::copy_from_slice(key));
-            let puts = changes(slice::from_ref(memtable), &void.start, &void.end, put).flatten();
+            let puts = changes(slice::from_ref(memtable), &range.start, &range.end, put).flatten();
             // With more values than this, the pieces would be worthless.
-            let mut ends: Vec<_> = puts.take((void.worth / UPKEEP) as usize).collect();
-            ends.push(void.end);
-            let worth = (void.worth / ends.len() as u64).saturating_sub(UPKEEP);
+            let mut ends: Vec<_> = puts.take((range.worth / UPKEEP) as usize).collect();
+            ends.push(range.end);
+            let worth = (range.worth / ends.len() as u64).saturating_sub(UPKEEP);
             if worth < DELETES_MIN / 2 {
                 continue;
             }
-            let mut start = void.start;
+            let mut start = range.start;
             for end in ends {
-                let start = std::mem::replace(&mut start, behind(&end).into());
-                left.insert(Void {
+                let start = std::mem::replace(&mut start, successor(&end).into());
+                left.insert(TombstoneRange {
                     start,
                     end,
                     batch: 0,
@@ -127,23 +127,23 @@ impl Voids {
         left
     }
 
-    fn add(&mut self, void: Void) {
-        if void.start < void.end {
-            self.bytes += void.bytes();
-            let replaced = self.by_start.insert(void.start.clone(), void);
-            assert!(replaced.is_none(), "voids overlap");
+    fn add(&mut self, range: TombstoneRange) {
+        if range.start < range.end {
+            self.bytes += range.bytes();
+            let replaced = self.by_start.insert(range.start.clone(), range);
+            assert!(replaced.is_none(), "tombstone ranges overlap");
         }
     }
 
-    fn remove(&mut self, start: &[u8]) -> Void {
-        let void = self.by_start.remove(start).expect("it was just found");
-        self.bytes -= void.bytes();
-        void
+    fn remove(&mut self, start: &[u8]) -> TombstoneRange {
+        let range = self.by_start.remove(start).expect("it was just found");
+        self.bytes -= range.bytes();
+        range
     }
 }
 
 /// The smallest key that is greater than `key`.
-pub(super) fn behind(key: &[u8]) -> Vec<u8> {
+pub(super) fn successor(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
 
@@ -154,23 +154,30 @@ mod tests {
     #[test]
     fn memory_is_bounded_and_the_worthiest_stay() {
         let key = |n: u64| Bytes::from(format!("{n:01000}"));
-        let mut voids = Voids::default();
+        let mut tombstone_ranges = TombstoneRanges::default();
         for n in 0..5000 {
             let worth = if n == 7 { 1_000_000 } else { DELETES_MIN };
-            voids.insert(Void {
+            tombstone_ranges.insert(TombstoneRange {
                 start: key(n),
                 end: key(n + 1),
                 batch: 0,
                 worth,
             });
         }
-        voids.insert(Void {
+        tombstone_ranges.insert(TombstoneRange {
             start: key(0),
             end: vec![u8::MAX; BYTES_MAX].into(),
             batch: 0,
             worth: DELETES_MIN,
         });
-        assert!(voids.by_start.values().map(Void::bytes).sum::<usize>() <= BYTES_MAX);
-        assert!(voids.ahead_of(&key(7), false).is_some());
+        assert!(
+            tombstone_ranges
+                .by_start
+                .values()
+                .map(TombstoneRange::bytes)
+                .sum::<usize>()
+                <= BYTES_MAX
+        );
+        assert!(tombstone_ranges.ahead_of(&key(7), false).is_some());
     }
 }

@@ -34,7 +34,7 @@ const STATE: u64 = 1;
 const JOURNAL: &str = "jnl";
 const FILES: [&str; 2] = ["version", "probe"];
 
-const ACTION: &str = "take over";
+const ACTION: &str = "upgrade from fjall";
 
 /// The tree of fjall's directory, if it is one.
 pub(super) fn old_tree(path: &Path) -> Option<PathBuf> {
@@ -51,8 +51,8 @@ pub(super) fn replay(path: &Path, tree: &Tree) -> Result<(), EngineError> {
     for (nth, (_, journal)) in journals.iter().enumerate() {
         let bytes = fs::read(journal).map_err(io)?;
         let mut rest = &bytes[..];
-        while let Some((seqno, items, behind)) = batch(rest) {
-            rest = behind;
+        while let Some((seqno, items, after)) = batch(rest) {
+            rest = after;
             // Fjall flushes in the order of the batches.
             if flushed.is_none_or(|flushed| seqno > flushed) {
                 memtable.write(items.into_iter());
@@ -73,7 +73,7 @@ pub(super) fn replay(path: &Path, tree: &Tree) -> Result<(), EngineError> {
     }
     match tree.write(changes(&[Arc::new(memtable)], b"", b"", Item::new))? {
         Step::Done => Ok(()),
-        Step::NoRoom | Step::Nothing => Err(failed(ACTION, path, "no room on the disk")),
+        Step::NoSpace | Step::Nothing => Err(failed(ACTION, path, "the disk is full")),
     }
 }
 

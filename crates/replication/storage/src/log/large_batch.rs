@@ -28,7 +28,7 @@ const STEP_PART: u64 = 8;
 const GAP_BYTES: u64 = 1 << 20;
 
 /// A batch that is being written in steps.
-pub(super) struct Ahead {
+pub(super) struct LargeBatch {
     encoder: Encoder,
     shards: Vec<ShardId>,
     /// The frame's position, once space is reserved.
@@ -49,8 +49,8 @@ impl<D: Disk> RaftLog<D> {
         if batch.ops.is_empty() {
             return Ok(true);
         }
-        let result = self.step_ahead(batch);
-        self.poisoned_by(result)
+        let result = self.step_large_batch(batch);
+        self.poison_on_error(result)
     }
 
     /// Writes a batch ahead of the large one in progress. Returns false and does nothing if it has to wait for the
@@ -60,18 +60,18 @@ impl<D: Disk> RaftLog<D> {
     /// As [`RaftLog::write`].
     pub fn write_before(&mut self, batch: &LogBatch) -> Result<bool, LogError> {
         self.check_usable()?;
-        if let Some(ahead) = &self.ahead {
-            let same = |op: &LogOp| ahead.shards.contains(&op.shard());
+        if let Some(large_batch) = &self.large_batch {
+            let same = |op: &LogOp| large_batch.shards.contains(&op.shard());
             if batch.ops.iter().any(same) {
                 return Ok(false);
             }
-            if let Some(place) = ahead.place {
+            if let Some(place) = large_batch.place {
                 let sequence = self.current().sequence;
                 let encoded = self
                     .encoder
                     .batch(batch)
                     .map_err(failing(sequence, "encoding a batch"));
-                self.poisoned_by(encoded)?;
+                self.poison_on_error(encoded)?;
                 // The remaining gap must be empty, or large enough for a filler frame.
                 let end = self.current().end + self.encoder.len();
                 let fits = end == place.offset || end + FIXED_LEN as u64 <= place.offset;
@@ -83,16 +83,16 @@ impl<D: Disk> RaftLog<D> {
         self.write(batch).map(|()| true)
     }
 
-    fn step_ahead(&mut self, batch: &LogBatch) -> Result<bool, LogError> {
+    fn step_large_batch(&mut self, batch: &LogBatch) -> Result<bool, LogError> {
         let sequence = self.current().sequence;
-        let mut ahead = match self.ahead.take() {
-            Some(ahead) => ahead,
+        let mut large_batch = match self.large_batch.take() {
+            Some(large_batch) => large_batch,
             None => {
                 let mut encoder = Encoder::default();
                 encoder
                     .batch(batch)
                     .map_err(failing(sequence, "encoding a batch"))?;
-                Ahead {
+                LargeBatch {
                     encoder,
                     shards: batch.ops.iter().map(LogOp::shard).collect(),
                     place: None,
@@ -100,38 +100,38 @@ impl<D: Disk> RaftLog<D> {
                 }
             }
         };
-        let len = ahead.encoder.len();
+        let len = large_batch.encoder.len();
         let step = STEP_BYTES.min(self.pool.options.segment_bytes / STEP_PART) as usize;
-        match ahead.place {
+        match large_batch.place {
             None => {
-                if self.make_room(len)? {
-                    let place = self.place_ahead(len);
-                    ahead
+                if self.ensure_space(len)? {
+                    let place = self.place_large_batch(len);
+                    large_batch
                         .encoder
                         .finish(place.segment, place.offset, self.synced)
                         .map_err(failing(place.segment, "encoding a batch"))?;
-                    ahead.place = Some(place);
-                    ahead.written = step.min(len as usize);
+                    large_batch.place = Some(place);
+                    large_batch.written = step.min(len as usize);
                 }
             }
-            Some(place) if ahead.written < len as usize => {
-                let end = (ahead.written + step).min(len as usize);
-                let piece = &ahead.encoder.frame()[ahead.written..end];
-                self.write_piece(place.offset + ahead.written as u64, piece)?;
-                ahead.written = end;
+            Some(place) if large_batch.written < len as usize => {
+                let end = (large_batch.written + step).min(len as usize);
+                let piece = &large_batch.encoder.frame()[large_batch.written..end];
+                self.write_piece(place.offset + large_batch.written as u64, piece)?;
+                large_batch.written = end;
             }
             Some(place) => {
-                self.complete_ahead(batch, ahead, place, step)?;
+                self.complete_large_batch(batch, large_batch, place, step)?;
                 return Ok(true);
             }
         }
-        self.ahead = Some(ahead);
+        self.large_batch = Some(large_batch);
         Ok(false)
     }
 
     /// Does one step towards a segment with space for a frame of `len` bytes. Returns whether the current segment has
     /// it.
-    fn make_room(&mut self, len: u64) -> Result<bool, LogError> {
+    fn ensure_space(&mut self, len: u64) -> Result<bool, LogError> {
         if self.current().end + len <= self.current().len {
             return Ok(true);
         }
@@ -139,7 +139,7 @@ impl<D: Disk> RaftLog<D> {
             if let Some(next) = self.next.take() {
                 self.pool.retire(next.sequence, next.file, next.len)?;
             }
-            self.next = Some(self.pool.prepare_bare(FRAMES_AT + GAP_BYTES + len)?);
+            self.next = Some(self.pool.prepare_oversized(FRAMES_AT + GAP_BYTES + len)?);
         } else if self.next.is_none() {
             self.next = self.pool.prepare_step()?;
             return Ok(false);
@@ -149,13 +149,13 @@ impl<D: Disk> RaftLog<D> {
     }
 
     /// Chooses the large frame's position, leaving a gap for other batches.
-    fn place_ahead(&self, len: u64) -> Place {
+    fn place_large_batch(&self, len: u64) -> Place {
         let current = self.current();
-        let room = (current.len - current.end - len) / ALIGN * ALIGN;
-        let gap = if room < FIXED_LEN as u64 {
+        let available = (current.len - current.end - len) / ALIGN * ALIGN;
+        let gap = if available < FIXED_LEN as u64 {
             0
         } else {
-            room.min(GAP_BYTES)
+            available.min(GAP_BYTES)
         };
         Place {
             segment: current.sequence,
@@ -178,27 +178,27 @@ impl<D: Disk> RaftLog<D> {
     }
 
     /// Everything but the head is durable: fills the gap and writes the head.
-    fn complete_ahead(
+    fn complete_large_batch(
         &mut self,
         batch: &LogBatch,
-        mut ahead: Ahead,
+        mut large_batch: LargeBatch,
         place: Place,
         head: usize,
     ) -> Result<(), LogError> {
         let end = self.current().end;
         if end < place.offset {
-            self.encoder.filler(ahead.shards[0], place.offset - end);
+            self.encoder.filler(large_batch.shards[0], place.offset - end);
             self.write_frame_and_zeros(Place { offset: end, ..place }, 0)?;
             debug_assert_eq!(self.current().end, place.offset, "the gap is filled");
         }
-        self.index_batch(batch, &ahead.encoder, place)?;
-        let len = ahead.encoder.len();
+        self.index_batch(batch, &large_batch.encoder, place)?;
+        let len = large_batch.encoder.len();
         let head = head.min(len as usize);
-        let (mut offset, mut bytes) = (place.offset, &ahead.encoder.frame()[..head]);
+        let (mut offset, mut bytes) = (place.offset, &large_batch.encoder.frame()[..head]);
         if self.begins_at(place) {
             let begin = self.begin_record();
             offset -= BEGIN_LEN as u64;
-            bytes = &ahead.encoder.with_begin(&begin)[..BEGIN_LEN + head];
+            bytes = &large_batch.encoder.with_begin(&begin)[..BEGIN_LEN + head];
         }
         let last = self.segments.len() - 1;
         let current = &mut self.segments[last];
