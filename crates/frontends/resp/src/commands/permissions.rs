@@ -18,6 +18,7 @@ pub(crate) enum Refused {
     SortOption(&'static str),
 }
 
+/// Checks that a user may run a command with these arguments.
 pub(crate) fn check(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), Refused> {
     let first_argument = args.iter().nth(1).unwrap_or_default();
     let mut request = Request {
@@ -30,7 +31,7 @@ pub(crate) fn check(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
         _ if spec.has_flag("no_auth") => return Ok(()),
         // ONCE STATUS fences a write that has not run, and reveals the answer of one that has. So it needs read and
         // write access.
-        "once" if is(args, 1, "status") => {
+        "once" if args.is(1, "status") => {
             request.keys = args.iter().skip(4).map(|key| (key, Rights::BOTH)).collect()
         }
         "once" => {
@@ -55,20 +56,20 @@ pub(crate) fn check(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
         }
         // Its key specification names channels, not keys.
         "sunsubscribe" => {}
-        "quorate" if is(args, 1, "help") => return Ok(()),
+        "quorate" if args.is(1, "help") => return Ok(()),
         // Quorate's client sets its mode on every connection, so that needs no permission. But `single` selects a
         // database.
-        "quorate" if is(args, 1, "mode") && !is(args, 2, "single") => return Ok(()),
-        "quorate" if is(args, 1, "mode") => (request.command, request.first_argument) = ("select", b"1"),
-        "quorate" if is(args, 1, "reads") => request.command = "readonly",
-        "quorate" if is(args, 1, "atomic") && args.len() == 2 => request.command = "quorate|config",
-        "quorate" if is(args, 1, "atomic") => request.command = "quorate|place",
+        "quorate" if args.is(1, "mode") && !args.is(2, "single") => return Ok(()),
+        "quorate" if args.is(1, "mode") => (request.command, request.first_argument) = ("select", b"1"),
+        "quorate" if args.is(1, "reads") => request.command = "readonly",
+        "quorate" if args.is(1, "atomic") && args.len() == 2 => request.command = "quorate|config",
+        "quorate" if args.is(1, "atomic") => request.command = "quorate|place",
         // QUORATE USERS reads password hashes and creates users, so `+quorate` must not be enough.
-        "quorate" if is(args, 1, "users") => {
+        "quorate" if args.is(1, "users") => {
             (request.command, request.first_argument) = ("acl|setuser", b"setuser")
         }
-        "quorate" if is(args, 1, "hotkeys") || is(args, 1, "slowlog") => {
-            let subject = if is(args, 1, "hotkeys") {
+        "quorate" if args.is(1, "hotkeys") || args.is(1, "slowlog") => {
+            let subject = if args.is(1, "hotkeys") {
                 Subject::HotKeys
             } else {
                 Subject::SlowCommands
@@ -76,7 +77,7 @@ pub(crate) fn check(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
             let (command, argument) = survey_right(subject);
             (request.command, request.first_argument) = (command, argument.as_bytes());
         }
-        "quorate" if is(args, 1, "maystop") => {
+        "quorate" if args.is(1, "maystop") => {
             let reserves = args.len() > 2;
             let (command, argument) = survey_right(Subject::Stop { reserves });
             (request.command, request.first_argument) = (command, argument.as_bytes());
@@ -143,10 +144,6 @@ pub(crate) fn may_subscribe(user: &User, topic: &Topic) -> bool {
 
 fn check_request(user: &User, request: &Request<'_>) -> Result<(), Refused> {
     quorate_api::judge(user, request).map_err(|forbidden| Refused::Denied(forbidden.denial, forbidden.object))
-}
-
-fn is(args: &Args, at: usize, word: &str) -> bool {
-    at < args.len() && args.get(at).eq_ignore_ascii_case(word.as_bytes())
 }
 
 fn rights(spec: &CommandSpec, flags: &str, args: &Args) -> Rights {

@@ -313,8 +313,8 @@ impl ClientSession {
     fn unsubscribe(&mut self, topic: Topic) {
         if self.subscriptions.topics.remove(&topic).is_some() {
             self.subscriptions.change(&topic, -1);
-            let connection = self.identity.id();
-            self.pending_actions().push(PendingAction::Subscription {
+            let connection = self.identity.id;
+            self.pending_actions.push(PendingAction::Subscription {
                 connection,
                 topic,
                 is_on: false,
@@ -322,6 +322,7 @@ impl ClientSession {
         }
     }
 
+    /// Replies to a SUBSCRIBE or UNSUBSCRIBE for one topic, with the number of remaining subscriptions.
     fn confirm(&mut self, command: &[u8], kind: TopicKind, name: Option<&[u8]>) {
         let Subscriptions { topics, sharded, .. } = &self.subscriptions;
         let count = if kind == TopicKind::Sharded {
@@ -383,8 +384,8 @@ fn subscribe(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'
         if !session.subscriptions.topics.contains_key(&topic) {
             session.subscriptions.topics.insert(topic.clone(), ctx.wall_ms);
             session.subscriptions.change(&topic, 1);
-            let connection = session.identity.id();
-            session.pending_actions().push(PendingAction::Subscription {
+            let connection = session.identity.id;
+            session.pending_actions.push(PendingAction::Subscription {
                 connection,
                 topic,
                 is_on: true,

@@ -13,6 +13,7 @@ use crate::failure::{self, Failure, Text};
 use crate::latency::{Access, Class};
 use crate::wire::Args;
 
+/// The declarations of this crate. A file with a `commands!` block must be listed here.
 static FILES: &[&[Command<Handler>]] = &[
     super::server::acl::COMMANDS,
     super::blocking::COMMANDS,

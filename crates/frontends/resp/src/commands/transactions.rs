@@ -215,8 +215,8 @@ impl ClientSession {
             // In database 0, commands that run alone go to every shard, which a transaction can do only at the
             // coordinator.
             !data::is_known(spec, ctx)
-                || spec.alone && self.routing.database() == 0 && !allows_cross_shard
-                || spec.name == "select" && self.routing.mode() == RouteMode::Redirect
+                || spec.alone && self.routing.database == 0 && !allows_cross_shard
+                || spec.name == "select" && self.routing.mode == RouteMode::Redirect
         };
         let queued = if let Err(loading) = ctx.node.refuse_if_loading() {
             Err(loading.to_string().into_bytes())
@@ -282,7 +282,7 @@ impl ClientSession {
         if args.len().is_multiple_of(2) {
             return Err(Failure::Arity("ifunchanged").to_string().into());
         }
-        if self.watched.database != self.routing.database() && !self.watched.keys.is_empty() {
+        if self.watched.database != self.routing.database && !self.watched.keys.is_empty() {
             return Err(OTHER_DATABASE.into());
         }
         if transaction.is_aborted {
@@ -290,7 +290,7 @@ impl ClientSession {
         }
         transaction.size.add_watch(args, 2, ctx)?;
         self.watched.size = transaction.size;
-        self.watched.database = self.routing.database();
+        self.watched.database = self.routing.database;
         for at in (1..args.len()).step_by(2) {
             let digits = std::str::from_utf8(args.get(at + 1))
                 .ok()
@@ -341,7 +341,7 @@ impl ClientSession {
 
     /// The error reply to a malformed request. A malformed EXEC also ends the transaction, and its reply says so.
     pub(crate) fn malformed(&mut self, args: &Args, text: Text) -> Text {
-        if !args.get(0).eq_ignore_ascii_case(b"exec") {
+        if !args.is(0, "exec") {
             return text;
         }
         self.end_transaction();
@@ -404,7 +404,7 @@ fn exec(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) 
     if has_missed || !asked.is_empty() {
         return Err(Failure::Fixed("EXECABORT a WATCH has failed; nothing was run"));
     }
-    let watched_in = (!watched.is_empty() && database != session.routing.database()).then_some(database);
+    let watched_in = (!watched.is_empty() && database != session.routing.database).then_some(database);
     if watched_in.is_some() && !session.allows_cross_shard(ctx) {
         return Err(Failure::Fixed(
             "EXECABORT the watched keys are in another database; nothing was run",
@@ -434,7 +434,7 @@ fn exec(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) 
     if let Some(shown) = selected
         && let Some(Entry::Single { shape, .. }) = session.replies.get_mut(entry_id)
     {
-        *shape = Shape::Selecting(session.routing.numbering().real(shown));
+        *shape = Shape::Selecting(session.routing.numbering.real(shown));
         session.order.run_alone();
     }
     handled
@@ -471,10 +471,10 @@ fn watch(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) 
     if let Err(text) = watched.size.add_watch(args, 1, ctx) {
         return session.reply_error(&text);
     }
-    if session.watched.database != session.routing.database() && !session.watched.keys.is_empty() {
+    if session.watched.database != session.routing.database && !session.watched.keys.is_empty() {
         return Err(Failure::Fixed(OTHER_DATABASE));
     }
-    session.watched.database = session.routing.database();
+    session.watched.database = session.routing.database;
     session.ask_marks(ctx, args, Shape::Watched)
 }
 
@@ -488,7 +488,7 @@ fn watch_mark(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<
     }
     // Stale reads could predate the marks, and the session cannot tell which of its later reads the marks are meant to
     // guard.
-    if session.routing.read_from() == ReadFrom::Stale {
+    if session.routing.read_from == ReadFrom::Stale {
         return Err(Failure::Fixed(
             "ERR WATCHMARK cannot guard stale reads; send QUORATE READS follower first",
         ));

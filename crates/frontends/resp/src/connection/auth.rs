@@ -157,6 +157,7 @@ impl ClientSession {
         is_free && ctx.node.access.standing == Standing::Current || self.examine(spec, args, ctx)
     }
 
+    /// The full check of `admit`, for restricted users and for times when the users are unconfirmed.
     fn examine(&mut self, spec: &'static CommandSpec, args: &Args, ctx: &ClientContext<'_>) -> bool {
         let refused = match ctx.node.access.admission() {
             Ok(Admission::Later) => {
@@ -213,6 +214,7 @@ impl ClientSession {
         Err(Denied::Forbidden(forbidden).to_string().into())
     }
 
+    /// Records a refused login or command in the ACL log.
     fn note_refusal(
         &mut self,
         reason: &'static str,
@@ -241,6 +243,7 @@ impl ClientSession {
             .map_or(quorate_acl::DEFAULT, |login| login.user().name())
     }
 
+    /// The user and the address of the client, for the audit log.
     pub(crate) fn who(&self) -> String {
         quorate_api::who(self.user_name(), self.peer())
     }

@@ -38,6 +38,7 @@ impl ClientSession {
         }
     }
 
+    /// Hands a final outcome to whatever waits for it in the reply queue.
     #[inline(always)]
     fn take_outcome(&mut self, id: RequestId, outcome: ClientOutcome, ctx: &mut ClientContext<'_>) {
         let entry_id = id.0 as u32;
@@ -136,6 +137,7 @@ impl ClientSession {
         }
     }
 
+    /// Turns the outcome of a command's only request into its reply, which goes straight to the output if it is next.
     #[inline(always)]
     pub(crate) fn complete_single(
         &mut self,
@@ -149,7 +151,7 @@ impl ClientSession {
                 match shape {
                     Shape::Watched => self.watched.answered(&answer),
                     Shape::Selecting(database) if transactions::has_run(&answer) => {
-                        self.routing.select(database)
+                        self.routing.database = database
                     }
                     _ => {}
                 }

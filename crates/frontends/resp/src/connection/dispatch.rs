@@ -72,6 +72,7 @@ impl ClientSession {
         }
     }
 
+    /// Attempts one command, does its bookkeeping, and passes the requests that it has made through the pipeline.
     #[inline]
     fn execute(&mut self, args: Args, ctx: &mut ClientContext<'_>) {
         let (reply_start, sent) = (self.reply_start(), ctx.requests.len());
@@ -173,7 +174,7 @@ impl ClientSession {
         } else if self.audits.is_queued {
             self.audit_transaction(spec.name);
         }
-        if self.routing.database() > 0 && !ctx.node.knows(Feature::Databases) && !spec.has_flag("loading") {
+        if self.routing.database > 0 && !ctx.node.knows(Feature::Databases) && !spec.has_flag("loading") {
             return Err(Failure::Fixed(
                 "LOADING the cluster does not have this database yet; retry in a moment if the cluster is new, and \
                  otherwise upgrade all nodes",

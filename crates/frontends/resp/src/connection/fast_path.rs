@@ -51,7 +51,7 @@ impl ClientSession {
         shape: Shape,
     ) -> bool {
         let (stream, protocol) = (self.stream(), self.protocol);
-        if self.routing.read_from() == ReadFrom::Leader
+        if self.routing.read_from == ReadFrom::Leader
             && let Some((store, times)) = self.fast_path(ctx, slot)
             && let Some(answer) = store.read(times, stream, slot, query)
         {

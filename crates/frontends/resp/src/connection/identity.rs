@@ -15,10 +15,12 @@ pub(crate) enum Label {
 
 #[derive(Debug)]
 pub(crate) struct Identity {
-    id: u32,
-    number: u64,
-    peer: String,
-    created_ms: u64,
+    /// The id by which the driver finds the connection.
+    pub(crate) id: u32,
+    /// The answer to CLIENT ID.
+    pub(crate) number: u64,
+    pub(crate) peer: String,
+    pub(crate) created_ms: u64,
     labels: [Bytes; 3],
     /// How often [`Identity::next_random`] was called.
     randoms_drawn: u64,
@@ -34,28 +36,6 @@ impl Identity {
             labels: Default::default(),
             randoms_drawn: 0,
         }
-    }
-
-    /// The number by which the driver finds the connection.
-    pub(crate) fn id(&self) -> u32 {
-        self.id
-    }
-
-    /// The answer to CLIENT ID.
-    pub(crate) fn number(&self) -> u64 {
-        self.number
-    }
-
-    pub(crate) fn renumber(&mut self, number: u64) {
-        self.number = number;
-    }
-
-    pub(crate) fn peer(&self) -> &str {
-        &self.peer
-    }
-
-    pub(crate) fn created_ms(&self) -> u64 {
-        self.created_ms
     }
 
     /// Empty if the client has given none.

@@ -101,10 +101,19 @@ impl ClientSession {
     /// Leaves a QUORATE subcommand to the driver.
     pub(crate) fn send_to_node(&mut self, ctx: &mut ClientContext<'_>, args: &Args) {
         let entry_id = self.replies.push(Entry::Node(self.protocol));
-        let args = (0..args.len()).map(|index| args.bytes(index)).collect();
+        let args = args.bytes_from(0).collect();
         ctx.node_commands.push(NodeCommand {
             id: self.request_id(entry_id),
             args,
+        });
+    }
+
+    /// Has the driver put a query to the sessions of this node, or of all nodes, and reply with the result.
+    pub(crate) fn ask_clients(&mut self, query: ClientsQuery, is_for_all_nodes: bool) {
+        self.send_pending_action(|id| PendingAction::Clients {
+            id,
+            query,
+            is_for_all_nodes,
         });
     }
 }

@@ -7,14 +7,17 @@ use super::numbering::Numbering;
 
 #[derive(Debug)]
 pub(crate) struct Routing {
-    mode: RouteMode,
-    has_chosen_mode: bool,
-    is_direct: bool,
-    read_from: ReadFrom,
-    numbering: Numbering,
-    database: u8,
+    pub(crate) mode: RouteMode,
+    /// Whether the client has sent QUORATE MODE.
+    pub(crate) has_chosen_mode: bool,
+    /// Direct mode: commands on one slot are redirected, and commands on several are served.
+    pub(crate) is_direct: bool,
+    pub(crate) read_from: ReadFrom,
+    pub(crate) numbering: Numbering,
+    /// The selected database, in the cluster's numbering.
+    pub(crate) database: u8,
     /// The wall clock at which the client is assumed to have last learned which nodes lead shards.
-    knows_leaders_ms: u64,
+    pub(crate) knows_leaders_ms: u64,
 }
 
 impl Routing {
@@ -28,47 +31,6 @@ impl Routing {
             database: 0,
             knows_leaders_ms: wall_ms,
         }
-    }
-
-    pub(crate) fn mode(&self) -> RouteMode {
-        self.mode
-    }
-
-    /// Whether the client has sent QUORATE MODE.
-    pub(crate) fn has_chosen_mode(&self) -> bool {
-        self.has_chosen_mode
-    }
-
-    /// Whether the connection is in direct mode: commands on one slot are redirected, and commands on several are
-    /// served.
-    pub(crate) fn is_direct(&self) -> bool {
-        self.is_direct
-    }
-
-    /// Switches to direct mode, until the client chooses another.
-    pub(crate) fn make_direct(&mut self) {
-        self.is_direct = true;
-    }
-
-    pub(crate) fn read_from(&self) -> ReadFrom {
-        self.read_from
-    }
-
-    pub(crate) fn set_read_from(&mut self, read_from: ReadFrom) {
-        self.read_from = read_from;
-    }
-
-    pub(crate) fn numbering(&self) -> Numbering {
-        self.numbering
-    }
-
-    /// The selected database, in the cluster's numbering.
-    pub(crate) fn database(&self) -> u8 {
-        self.database
-    }
-
-    pub(crate) fn select(&mut self, database: u8) {
-        self.database = database;
     }
 
     /// Sets the mode and numbering, and selects the database that the client calls 0.
@@ -89,9 +51,5 @@ impl Routing {
     /// Whether the client has learned the leaders at this time or later.
     pub(crate) fn knows_leaders_of(&self, wall_ms: u64) -> bool {
         self.knows_leaders_ms >= wall_ms
-    }
-
-    pub(crate) fn learn_leaders(&mut self, wall_ms: u64) {
-        self.knows_leaders_ms = wall_ms;
     }
 }

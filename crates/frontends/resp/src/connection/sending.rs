@@ -30,21 +30,22 @@ impl ClientSession {
     #[inline]
     pub(crate) fn allows_cross_shard(&self, ctx: &ClientContext<'_>) -> bool {
         ctx.node.knows(Feature::CrossShard)
-            && (self.routing.mode() == RouteMode::Proxy || self.routing.is_direct())
+            && (self.routing.mode == RouteMode::Proxy || self.routing.is_direct)
     }
 
     /// How strictly this connection's pipelines are ordered. A cluster client divides its pipelines among the nodes, so
     /// no node could order them across slots.
     #[inline]
     pub(crate) fn pipeline_order(&self, ctx: &ClientContext<'_>) -> PipelineOrder {
-        match self.routing.mode() {
+        match self.routing.mode {
             RouteMode::Proxy => ctx.node.config.pipeline_order,
             RouteMode::Redirect => PipelineOrder::Slot,
         }
     }
 
+    /// The id under which the store keeps this connection's requests in order.
     pub(crate) fn stream(&self) -> u64 {
-        u64::from(self.identity.id())
+        u64::from(self.identity.id)
     }
 
     /// Sends work to the coordinator, whose answer becomes the reply.
@@ -100,13 +101,7 @@ impl ClientSession {
     }
 
     /// Sends a further request of a group.
-    pub(crate) fn send_part(
-        &mut self,
-        group_id: u32,
-        part: usize,
-        request: Part,
-        ctx: &mut ClientContext<'_>,
-    ) {
+    fn send_part(&mut self, group_id: u32, part: usize, request: Part, ctx: &mut ClientContext<'_>) {
         let Some(Entry::Group(group)) = self.replies.get_mut(group_id) else {
             return;
         };
@@ -128,11 +123,12 @@ impl ClientSession {
     ) {
         self.send(entry_id, request, session, ctx);
         // The parts of a group may have different leaders, so one redirect would not help.
-        if self.routing.is_direct() {
+        if self.routing.is_direct {
             ctx.forward_last();
         }
     }
 
+    /// Appends a request for the store. Its entry in the reply queue, if it has one, must exist already.
     pub(crate) fn send(
         &self,
         entry_id: u32,
@@ -157,9 +153,9 @@ impl ClientSession {
             }
             ForwardBody::Write(Op::Settle { .. }) | ForwardBody::Read(Query::Leave { .. }) => {
                 self.name_database(&mut request.body, ctx.node);
-                self.routing.mode()
+                self.routing.mode
             }
-            _ => self.routing.mode(),
+            _ => self.routing.mode,
         };
         ctx.requests.push(ClientRequest {
             id: self.request_id(entry_id),
@@ -168,7 +164,7 @@ impl ClientSession {
             body: request.body,
             session,
             mode,
-            read_from: match self.routing.read_from() {
+            read_from: match self.routing.read_from {
                 // A value that is older than its invalidation would stay in the client's cache forever.
                 ReadFrom::Stale if self.tracks() => ReadFrom::Follower,
                 // EXEC would not notice a change that came before WATCH but that a stale read has missed.
@@ -180,7 +176,7 @@ impl ClientSession {
     }
 
     pub(crate) fn request_id(&self, entry_id: u32) -> RequestId {
-        RequestId(u64::from(self.identity.id()) << 32 | u64::from(entry_id))
+        RequestId(u64::from(self.identity.id) << 32 | u64::from(entry_id))
     }
 
     /// Sends a read of `key`, whose answer becomes the reply.
@@ -291,7 +287,7 @@ impl ClientSession {
     }
 
     /// Sends the first request of a group, which uses the group's own entry in the reply queue.
-    pub(crate) fn send_first(&mut self, entry_id: u32, request: Part, ctx: &mut ClientContext<'_>) {
+    fn send_first(&mut self, entry_id: u32, request: Part, ctx: &mut ClientContext<'_>) {
         let mut session = None;
         if let Some(Entry::Group(group)) = self.replies.get_mut(entry_id) {
             group.pending += 1;

@@ -113,7 +113,7 @@ impl ClientSession {
     /// Sets the answer to CLIENT ID. It must be greater than those of all earlier connections.
     #[must_use]
     pub fn with_number(mut self, number: u64) -> Self {
-        self.identity.renumber(number);
+        self.identity.number = number;
         self.diagnosis.seed(number);
         self
     }
@@ -121,7 +121,7 @@ impl ClientSession {
     /// Sets how the connection numbers databases, and selects the one that its client calls 0.
     #[must_use]
     pub fn with_numbering(mut self, numbering: Numbering) -> Self {
-        self.routing.reset(self.routing.mode(), numbering);
+        self.routing.reset(self.routing.mode, numbering);
         self
     }
 
@@ -140,13 +140,13 @@ impl ClientSession {
     /// The address of the client.
     #[must_use]
     pub fn peer(&self) -> &str {
-        self.identity.peer()
+        &self.identity.peer
     }
 
     /// How the connection numbers databases.
     #[must_use]
     pub fn numbering(&self) -> Numbering {
-        self.routing.numbering()
+        self.routing.numbering
     }
 
     /// The id of the connection that made a request.

@@ -119,7 +119,7 @@ impl ClientSession {
                 entry_id,
                 Call {
                     begun,
-                    connection: self.identity.id(),
+                    connection: self.identity.id,
                     frame,
                 },
             );

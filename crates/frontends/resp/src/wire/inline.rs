@@ -140,23 +140,10 @@ mod tests {
             (r#"a"b c""#, &["ab c"]),
         ];
         for (line, want) in cases {
-            assert_eq!(
-                words(line).as_deref(),
-                Some(want.map_to_strings().as_slice()),
-                "{line}"
-            );
+            assert_eq!(words(line).unwrap(), *want, "{line}");
         }
         for line in [r#"PING "a"#, "PING 'a", r#""a"b"#, "'a'b", r#""a\"#] {
             assert_eq!(words(line), None, "{line}");
-        }
-    }
-
-    trait Strings {
-        fn map_to_strings(&self) -> Vec<String>;
-    }
-    impl Strings for &[&str] {
-        fn map_to_strings(&self) -> Vec<String> {
-            self.iter().map(ToString::to_string).collect()
         }
     }
 }

@@ -214,6 +214,16 @@ impl Args {
         }
     }
 
+    /// Whether there is an argument at `index`, and it is this keyword in any case.
+    pub(crate) fn is(&self, index: usize, keyword: &str) -> bool {
+        index < self.len() && self.get(index).eq_ignore_ascii_case(keyword.as_bytes())
+    }
+
+    /// The arguments from `index` on, which share the input's memory.
+    pub(crate) fn bytes_from(&self, index: usize) -> impl Iterator<Item = Bytes> {
+        (index..self.len()).map(|index| self.bytes(index))
+    }
+
     /// All arguments.
     pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
         (0..self.len()).map(|index| self.get(index))

@@ -70,7 +70,9 @@ impl<'a> Writer<'a> {
     /// A status. `text` must not contain line ends.
     pub fn simple(&mut self, text: &str) {
         debug_assert!(!text.contains(['\r', '\n']), "a status is one line: {text:?}");
-        self.line(b'+', text.as_bytes());
+        self.out.put_u8(b'+');
+        self.out.put_slice(text.as_bytes());
+        self.out.put_slice(b"\r\n");
     }
 
     /// An error. Its first word is the code. Line ends become spaces, because an error is one line.
@@ -160,13 +162,6 @@ impl<'a> Writer<'a> {
                 self.out.put_slice(b"\r\n");
             }
         }
-    }
-
-    fn line(&mut self, kind: u8, text: &[u8]) {
-        self.out.reserve(text.len() + 3);
-        self.out.put_u8(kind);
-        self.out.put_slice(text);
-        self.out.put_slice(b"\r\n");
     }
 
     /// Writes `kind`, a number and the line's end. The standard library's formatting would cost several times as much.

@@ -11,8 +11,7 @@ use quorate_storage::{ShardId, StoreId};
 use quorate_store::ClientOutcome;
 use quorate_store::rsm::CONTROLLER;
 
-use crate::connection::reply_queue::Entry;
-use crate::connection::scatter_gather::{Gather, Group};
+use crate::connection::scatter_gather::Gather;
 use crate::connection::{ClientContext, ClientSession, Part};
 use crate::failure::Text;
 
@@ -78,14 +77,8 @@ impl AddReplicas {
 impl ClientSession {
     /// Sends a change that adds replicas, after a query to the controller.
     pub(crate) fn send_add_replicas(&mut self, ctx: &mut ClientContext<'_>, slot: u16, change: AddReplicas) {
-        let group = Group::new(
-            self.protocol,
-            slot,
-            true,
-            Gather::AddReplicas(Some(Box::new(change))),
-        );
-        let entry_id = self.replies.push(Entry::Group(Box::new(group)));
-        self.send_first(entry_id, AddReplicas::controller_query(), ctx);
+        let gather = Gather::AddReplicas(Some(Box::new(change)));
+        self.send_parts(ctx, (slot, true, gather), vec![AddReplicas::controller_query()]);
         if let Some(query) = ctx.requests.last_mut() {
             query.timeout_ms = query.timeout_ms.min(QUERY_TIMEOUT_MS);
         }

@@ -4,6 +4,7 @@
 //! to the shard of that slot.
 
 use quorate_acl::{Change, Existing, Restored};
+use quorate_api::arguments;
 use quorate_model_redis::commands::functions::{ADD_LIBRARIES, SHOW_LIBRARIES};
 use quorate_proto::{BackupQuery, BackupStep, Feature, ForwardBody, Op, Query, Unsplittable, Work};
 use quorate_request::SLOTS;
@@ -33,7 +34,7 @@ pub(crate) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
     let view = || integer(args.get(4));
     let mut count = args.len();
     let view_store = last_option(args, &mut count, "store")
-        .map(shards::store)
+        .map(arguments::store)
         .transpose()?;
     let dedicated_slot = last_option(args, &mut count, "database")
         .map(slot_of_database)
@@ -77,7 +78,7 @@ pub(crate) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
     let is_up = |store: &_| ctx.node.store_info(*store).is_some_and(|info| info.up);
     if let Some(view_store) = view_store.filter(is_up)
         && view_store != ctx.node.store
-        && session.routing.mode() == RouteMode::Redirect
+        && session.routing.mode == RouteMode::Redirect
     {
         return session.reply_error(&ctx.node.moved_error(slot, view_store, false));
     }
@@ -92,7 +93,7 @@ pub(crate) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
 
 /// Takes an option with its value off the end of the first `count` arguments.
 fn last_option<'a>(args: &'a Args, count: &mut usize, name: &str) -> Option<&'a [u8]> {
-    let is_given = *count >= 6 && args.get(*count - 2).eq_ignore_ascii_case(name.as_bytes());
+    let is_given = *count >= 6 && args.is(*count - 2, name);
     is_given.then(|| {
         *count -= 2;
         args.get(*count + 1)
@@ -111,7 +112,7 @@ pub(crate) fn restore(session: &mut ClientSession, args: &Args, ctx: &mut Client
             session.audit(args);
             Op::ForgetSessions { slot }
         }
-        (b"forget", 6) if args.get(4).eq_ignore_ascii_case(b"database") => {
+        (b"forget", 6) if args.is(4, "database") => {
             session.audit(args);
             let slot = slot_of_database(args.get(5))?;
             session.send_single(
@@ -141,9 +142,7 @@ pub(crate) fn restore(session: &mut ClientSession, args: &Args, ctx: &mut Client
         (b"functions", 5 | 6) => {
             session.audit(&Args::of(&[0, 1, 2].map(|at| args.bytes(at))));
             let subcommand = if args.len() == 5 { "add" } else { "restore" };
-            let words = [subcommand.into()]
-                .into_iter()
-                .chain((4..args.len()).map(|at| args.bytes(at)));
+            let words = [subcommand.into()].into_iter().chain(args.bytes_from(4));
             let command = session.prepare_for_libraries(ADD_LIBRARIES, words);
             return session.run_with_libraries(ctx, vec![command], None);
         }
@@ -199,11 +198,7 @@ pub(crate) fn users(session: &mut ClientSession, args: &Args, ctx: &ClientContex
 /// Whether the command is a `QUORATE RESTORE LOAD` or `ORDERED WRITE`, which write keys without naming them.
 pub(crate) fn is_load(args: &Args) -> bool {
     let begins_with = |words: &[&str]| {
-        args.len() > words.len()
-            && args
-                .iter()
-                .zip(words)
-                .all(|(arg, word)| arg.eq_ignore_ascii_case(word.as_bytes()))
+        args.len() > words.len() && words.iter().enumerate().all(|(at, word)| args.is(at, word))
     };
     begins_with(&["quorate", "restore", "load"]) || begins_with(&["quorate", "restore", "ordered", "write"])
 }

@@ -22,7 +22,7 @@ const RESTORE_USAGE: Failure =
 
 /// Whether a QUORATE BACKUP or RESTORE has the subcommand ORDERED.
 pub(crate) fn is_ordered_step(args: &Args) -> bool {
-    args.len() > 3 && args.get(2).eq_ignore_ascii_case(b"ordered")
+    args.len() > 3 && args.is(2, "ordered")
 }
 
 pub(crate) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {

@@ -11,7 +11,7 @@ use quorate_proto::{
 };
 use quorate_storage::{Incarnation, StoreId};
 
-use super::{listings, shards};
+use super::listings;
 use crate::connection::reply::Shape;
 use crate::connection::{ClientContext, ClientSession};
 use crate::failure::{Failure, Handled};
@@ -38,7 +38,7 @@ pub(crate) fn store(session: &mut ClientSession, args: &Args, ctx: &mut ClientCo
             ));
         }
     };
-    let store = shards::store(args.get(3))?;
+    let store = arguments::store(args.get(3))?;
     send_command(session, ControlCommand::SetStore { store, service }, ctx);
     Ok(())
 }
@@ -60,7 +60,8 @@ pub(crate) fn plan(session: &mut ClientSession, args: &Args, ctx: &mut ClientCon
 const PLACE_USAGE: Failure = Failure::Fixed(arguments::PLACE_USAGE.0);
 
 fn placement(args: &Args) -> Result<PlacementCommand, Failure> {
-    let group = |text: &[u8]| shards::id(text, Failure::Fixed("ERR the group is not a number")).map(GroupId);
+    let not_a_number = Failure::Fixed("ERR the group is not a number");
+    let group = |text: &[u8]| arguments::number(text).map(GroupId).ok_or(not_a_number);
     if args.len() < 3 {
         return Err(PLACE_USAGE);
     }
@@ -71,7 +72,7 @@ fn placement(args: &Args) -> Result<PlacementCommand, Failure> {
             for text in args_from(3) {
                 let equals = text.iter().position(|byte| *byte == b'=').ok_or(PLACE_USAGE)?;
                 let stores = text[equals + 1..].split(|byte| *byte == b',');
-                let stores = stores.filter(|store| !store.is_empty()).map(shards::store);
+                let stores = stores.filter(|store| !store.is_empty()).map(arguments::store);
                 let stores = stores.collect::<Result<_, _>>()?;
                 if groups.insert(group(&text[..equals])?, stores).is_some() {
                     return Err(Failure::Fixed("ERR a group is given twice"));
@@ -85,7 +86,7 @@ fn placement(args: &Args) -> Result<PlacementCommand, Failure> {
             group: group(args.get(4))?,
         },
         (b"group", 6..) => {
-            let stores = args_from(5).map(shards::store).collect::<Result<_, _>>()?;
+            let stores = args_from(5).map(arguments::store).collect::<Result<_, _>>()?;
             let (add, remove) = match args.get(4).to_ascii_lowercase().as_slice() {
                 b"add" => (stores, BTreeSet::new()),
                 b"remove" => (BTreeSet::new(), stores),

@@ -165,7 +165,7 @@ fn quorate(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>
         b"hotkeys" => diagnosis::survey(session, args, Subject::HotKeys),
         b"slowlog" => diagnosis::survey(session, args, Subject::SlowCommands),
         b"maystop" => {
-            let reserves = args.len() > 2 && args.get(2).eq_ignore_ascii_case(b"reserve");
+            let reserves = args.is(2, "reserve");
             diagnosis::survey(session, args, Subject::Stop { reserves })
         }
         b"mode" => mode(session, args),
@@ -196,8 +196,8 @@ fn quorate(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>
 fn mode(session: &mut ClientSession, args: &Args) -> Handled {
     match args.len() {
         2 => {
-            let mode: &[u8] = match (session.routing.mode(), session.routing.numbering()) {
-                _ if session.routing.is_direct() => b"direct",
+            let mode: &[u8] = match (session.routing.mode, session.routing.numbering) {
+                _ if session.routing.is_direct => b"direct",
                 (RouteMode::Redirect, _) => b"cluster",
                 (RouteMode::Proxy, Numbering::SINGLE) => b"single",
                 (RouteMode::Proxy, _) => b"proxy",
@@ -215,8 +215,8 @@ fn mode(session: &mut ClientSession, args: &Args) -> Handled {
         _ => return Err(Failure::Syntax),
     };
     session.routing.choose(mode, numbering);
-    if args.get(2).eq_ignore_ascii_case(b"direct") {
-        session.routing.make_direct();
+    if args.is(2, "direct") {
+        session.routing.is_direct = true;
     }
     session.reply_ok()
 }
@@ -225,7 +225,7 @@ fn mode(session: &mut ClientSession, args: &Args) -> Handled {
 fn reads(session: &mut ClientSession, args: &Args) -> Handled {
     match args.len() {
         2 => {
-            let name: &[u8] = match session.routing.read_from() {
+            let name: &[u8] = match session.routing.read_from {
                 ReadFrom::Leader => b"leader",
                 ReadFrom::Follower => b"follower",
                 ReadFrom::Stale => b"stale",
@@ -239,7 +239,7 @@ fn reads(session: &mut ClientSession, args: &Args) -> Handled {
                 b"stale" => ReadFrom::Stale,
                 _ => return Err(Failure::Syntax),
             };
-            session.routing.set_read_from(read_from);
+            session.routing.read_from = read_from;
             session.reply(|writer| writer.ok());
         }
         _ => return Err(Failure::Arity("quorate|reads")),
@@ -251,7 +251,7 @@ fn reads(session: &mut ClientSession, args: &Args) -> Handled {
 fn shards(session: &mut ClientSession, args: &Args, ctx: &ClientContext<'_>) -> Handled {
     let regions: &[_] = match args.len() {
         2 => &[],
-        3 if args.get(2).eq_ignore_ascii_case(b"all") => &ctx.node.regions,
+        3 if args.is(2, "all") => &ctx.node.regions,
         _ => return Err(Failure::Arity("quorate|shards")),
     };
     let rows = ctx.node.routes.iter().chain(regions).map(route_row).collect();

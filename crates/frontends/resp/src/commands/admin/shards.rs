@@ -5,7 +5,6 @@
 use quorate_api::arguments;
 use quorate_proto::{ControlCommand, Feature, ForwardBody, Manage, Op, Unsplittable};
 use quorate_request::{DATABASES, DATABASES_SLOT};
-use quorate_storage::StoreId;
 use quorate_store::Target;
 use quorate_store::rsm::CONTROLLER;
 
@@ -22,14 +21,6 @@ const REPLICA_USAGE: Failure = Failure::Fixed(
 
 const NOT_UPGRADED: Failure = Failure::Fixed("ERR this is not possible until all nodes are upgraded");
 
-pub(crate) fn id(text: &[u8], what: Failure) -> Result<u64, Failure> {
-    arguments::number(text).ok_or(what)
-}
-
-pub(crate) fn store(text: &[u8]) -> Result<StoreId, Failure> {
-    Ok(arguments::store(text)?)
-}
-
 /// Parses the number of a database that can have a dedicated shard, in the cluster's numbering.
 pub(crate) fn database(text: &[u8]) -> Result<Unsplittable, Failure> {
     let number = arguments::number(text).and_then(|number: u64| u8::try_from(number).ok());
@@ -45,10 +36,8 @@ pub(crate) fn replica(session: &mut ClientSession, args: &Args, ctx: &mut Client
     if args.len() < 4 {
         return Err(REPLICA_USAGE);
     }
-    let mut stores = Vec::new();
-    for at in 4..args.len() {
-        stores.push(store(args.get(at))?);
-    }
+    let stores = args.iter().skip(4).map(arguments::store);
+    let stores: Vec<_> = stores.collect::<Result<_, _>>()?;
     let change = match (args.get(2).to_ascii_lowercase().as_slice(), stores.as_slice()) {
         (b"add", [_, ..]) => Manage::Change {
             add: stores,
@@ -73,7 +62,7 @@ pub(crate) fn transfer(session: &mut ClientSession, args: &Args, ctx: &mut Clien
     if args.len() != 4 {
         return Err(Failure::Arity("quorate|transfer"));
     }
-    let to = store(args.get(3))?;
+    let to = arguments::store(args.get(3))?;
     send(session, args.get(2), Manage::Transfer { to }, ctx)
 }
 
@@ -92,17 +81,18 @@ pub(crate) fn split(session: &mut ClientSession, args: &Args, ctx: &mut ClientCo
         }
         let body = ForwardBody::Manage(Manage::SplitAt(arguments::split_key(space, args.get(3))?));
         let target = Target::of_ordered(&body);
-        forward(session, 0, Part { target, body }, ctx);
+        session.send_one(ctx, 0, Part { target, body }, Shape::Plain, None);
         ctx.forward_last();
         return Ok(());
     }
-    if args.len() == 4 && args.get(2).eq_ignore_ascii_case(b"database") {
+    if args.len() == 4 && args.is(2, "database") {
         let body = ForwardBody::Manage(Manage::SplitAt(database(args.get(3))?.address()));
         if !ctx.node.knows(Feature::CrossShard) {
             ctx.node.refuse_if_loading()?;
             return Err(NOT_UPGRADED);
         }
-        forward(session, DATABASES_SLOT, Part::to_slot(DATABASES_SLOT, body), ctx);
+        let request = Part::to_slot(DATABASES_SLOT, body);
+        session.send_one(ctx, DATABASES_SLOT, request, Shape::Plain, None);
         return Ok(());
     }
     let slot = match args.len() {
@@ -120,8 +110,8 @@ pub(crate) fn atomic(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
             session.reply(|writer| writer.bulk(if ctx.node.is_atomic { "on" } else { "off" }.as_bytes()));
             return Ok(());
         }
-        3 if args.get(2).eq_ignore_ascii_case(b"on") => true,
-        3 if args.get(2).eq_ignore_ascii_case(b"off") => false,
+        3 if args.is(2, "on") => true,
+        3 if args.is(2, "off") => false,
         _ => return Err(Failure::Fixed("ERR usage: QUORATE ATOMIC [ON|OFF]")),
     };
     if !ctx.node.knows(Feature::CrossShard) {
@@ -134,7 +124,7 @@ pub(crate) fn atomic(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
         is_default: false,
     };
     let request = Part::to_shard(CONTROLLER, ForwardBody::Write(Op::Control(Box::new(command))));
-    forward(session, 0, request, ctx);
+    session.send_one(ctx, 0, request, Shape::Plain, None);
     ctx.forward_last();
     Ok(())
 }
@@ -149,12 +139,8 @@ fn send(session: &mut ClientSession, shard: &[u8], change: Manage, ctx: &mut Cli
         return Ok(());
     }
     let request = Part::to_shard(shard, ForwardBody::Manage(change));
-    forward(session, slot, request, ctx);
-    Ok(())
-}
-
-fn forward(session: &mut ClientSession, slot: u16, request: Part, ctx: &mut ClientContext<'_>) {
     session.send_one(ctx, slot, request, Shape::Plain, None);
+    Ok(())
 }
 
 /// QUORATE STORES: for each store its id and addresses, whether this node is connected to it, and how many shards it

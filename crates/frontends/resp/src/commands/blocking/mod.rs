@@ -23,7 +23,7 @@ use crate::connection::input::Stage;
 use crate::connection::pipeline::Footprint;
 use crate::connection::reply::Shape;
 use crate::connection::reply_queue::Entry;
-use crate::connection::{ClientContext, ClientSession, Part, PendingAction};
+use crate::connection::{ClientContext, ClientSession, Part};
 use crate::failure::{self, Failure, Handled};
 use crate::wire::{Args, parse_i64};
 use multi_slot::MultiSlotWait;
@@ -121,12 +121,12 @@ impl ClientSession {
         run.seed = match self.executing.once {
             Some(once) => mix(mix(once.client as u64, (once.client >> 64) as u64), once.seq),
             None => mix(
-                mix(ctx.node.secret as u64, self.identity.number()),
+                mix(ctx.node.secret as u64, self.identity.number),
                 self.replies.next().into(),
             ),
         };
         let wait = Wait {
-            database: self.routing.database(),
+            database: self.routing.database,
             run,
             since_ms: ctx.wall_ms,
             session: self.executing.once,
@@ -254,6 +254,7 @@ impl ClientSession {
         }
     }
 
+    /// Sends the request that a step asks for, or ends the command with its outcome.
     fn follow_step(&mut self, step: BlockedStep, ctx: &mut ClientContext<'_>) {
         let Some(Blocking {
             entry_id,
@@ -411,6 +412,7 @@ impl ClientSession {
         }
     }
 
+    /// Cancels the blocked command without a reply, and ends the session.
     fn abandon_blocked(&mut self, ctx: &mut ClientContext<'_>) {
         self.leave(ctx);
         if let Some(entry) = self
@@ -486,7 +488,7 @@ fn wait_for_replicas(
     // All shards are asked even in cluster mode, because this node may have led any of them when the client wrote.
     let routes = ctx.node.routes.iter();
     let routes =
-        routes.filter(|route| session.routing.database() == 0 || route.span.first_slot() == DATABASES_SLOT);
+        routes.filter(|route| session.routing.database == 0 || route.span.first_slot() == DATABASES_SLOT);
     let shards: Vec<ShardId> = match session.dedicated_shard(ctx.node) {
         Some(own) => vec![own.shard],
         None => routes.map(|route| route.shard).collect(),
@@ -529,10 +531,6 @@ fn unblock(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_
         }
     };
     let client = integer(args.get(2))?.cast_unsigned();
-    session.send_pending_action(|id| PendingAction::Clients {
-        id,
-        query: ClientsQuery::Unblock { client, with_error },
-        is_for_all_nodes: true,
-    });
+    session.ask_clients(ClientsQuery::Unblock { client, with_error }, true);
     Ok(())
 }

@@ -113,10 +113,10 @@ fn hello(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) 
     let mut at = 2;
     while at < args.len() {
         let left = args.len() - at - 1;
-        if args.get(at).eq_ignore_ascii_case(b"auth") && left >= 2 {
+        if args.is(at, "auth") && left >= 2 {
             login = Some((args.get(at + 1), args.get(at + 2)));
             at += 3;
-        } else if args.get(at).eq_ignore_ascii_case(b"setname") && left >= 1 {
+        } else if args.is(at, "setname") && left >= 1 {
             check_name(args.get(at + 1))?;
             name = Some(args.bytes(at + 1));
             at += 2;
@@ -138,7 +138,7 @@ fn hello(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) 
     if let Some(name) = name {
         session.identity.set_label(Label::Name, &name);
     }
-    let (number, mode) = (session.identity.number(), session.routing.mode());
+    let (number, mode) = (session.identity.number, session.routing.mode);
     session.reply(|writer| {
         writer.map(7);
         writer.bulk(b"server");
@@ -186,7 +186,7 @@ fn select(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>)
             "ERR value is out of range, value must between -2147483648 and 2147483647",
         ));
     }
-    if index != 0 && session.routing.mode() == RouteMode::Redirect {
+    if index != 0 && session.routing.mode == RouteMode::Redirect {
         return Err(Failure::Fixed("ERR SELECT is not allowed in cluster mode"));
     }
     let databases = if ctx.node.knows(Feature::Databases) {
@@ -199,7 +199,7 @@ fn select(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>)
     };
     let shown = u8::try_from(index).ok().filter(|shown| *shown < databases);
     let shown = shown.ok_or(Failure::Fixed("ERR DB index is out of range"))?;
-    session.routing.select(session.routing.numbering().real(shown));
+    session.routing.database = session.routing.numbering.real(shown);
     session.reply_ok()
 }
 
@@ -214,7 +214,7 @@ fn quit(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>)
 fn reset(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     session.protocol = Protocol::Resp2;
     session.routing.reset(ctx.node.mode_default, ctx.node.numbering);
-    session.routing.set_read_from(ReadFrom::Leader);
+    session.routing.read_from = ReadFrom::Leader;
     session.end_transaction();
     session.unsubscribe_all();
     session.end_tracking();

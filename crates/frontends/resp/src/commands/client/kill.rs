@@ -6,7 +6,7 @@ use quorate_store::RouteMode;
 
 use super::local_address;
 use crate::commands::{Handler, commands};
-use crate::connection::{ClientContext, ClientSession, PendingAction};
+use crate::connection::{ClientContext, ClientSession};
 use crate::failure::{self, Failure, Handled, Text};
 use crate::wire::{Args, parse_i64};
 
@@ -28,13 +28,13 @@ impl ClientSession {
     /// Ends the session if it matches the filter. Returns whether it matches.
     pub(crate) fn end_if(&mut self, filter: &ClientFilter, ctx: &mut ClientContext<'_>) -> bool {
         let is = |wanted: &Option<Bytes>, own: &[u8]| wanted.as_ref().is_none_or(|wanted| wanted == own);
-        let number = self.identity.number();
+        let number = self.identity.number;
         let is_spared = filter.spares_asker && filter.asker == number;
         // A session that has ended still counts while its replies take memory.
         let is_gone = self.closing() && self.output.is_empty();
         let fits = filter.id.is_none_or(|id| id == number)
             && filter.subscribes != Some(self.subscriptions.is_empty())
-            && ctx.wall_ms.saturating_sub(self.identity.created_ms()) / 1000 >= filter.age_s_min
+            && ctx.wall_ms.saturating_sub(self.identity.created_ms) / 1000 >= filter.age_s_min
             && is(&filter.user, self.user_name())
             && is(&filter.address, self.peer().as_bytes())
             && is(&filter.local_address, local_address(ctx).as_bytes());
@@ -50,13 +50,9 @@ impl ClientSession {
 
 /// `CLIENT KILL address`, or with filters
 fn kill(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    let is_for_all_nodes = session.routing.mode() == RouteMode::Proxy;
-    match query(args, session.identity.number(), ctx) {
-        Ok(Some(query)) => session.send_pending_action(|id| PendingAction::Clients {
-            id,
-            query,
-            is_for_all_nodes,
-        }),
+    let is_for_all_nodes = session.routing.mode == RouteMode::Proxy;
+    match query(args, session.identity.number, ctx) {
+        Ok(Some(query)) => session.ask_clients(query, is_for_all_nodes),
         Ok(None) => session.reply(|writer| writer.int(0)),
         Err(text) => session.reply(|writer| writer.error(&text)),
     }

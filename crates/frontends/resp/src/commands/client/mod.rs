@@ -15,7 +15,7 @@ use quorate_store::RouteMode;
 use super::{Handler, commands};
 use crate::connection::identity::Label;
 use crate::connection::reply::muting;
-use crate::connection::{ClientContext, ClientSession, PendingAction};
+use crate::connection::{ClientContext, ClientSession};
 use crate::failure::{self, Failure, Handled};
 use crate::wire::{Args, Protocol, Writer, parse_i64};
 use basic::{check_name, is_plain};
@@ -82,17 +82,17 @@ commands! {
 }
 
 impl ClientSession {
-    /// Applies the query of a [`PendingAction::Clients`] to this connection. If the connection matches, returns its
-    /// line for the reply.
+    /// Applies the query of a [`PendingAction::Clients`](crate::PendingAction::Clients) to this connection.
+    /// If the connection matches, returns its line for the reply.
     pub fn answer(&mut self, query: &ClientsQuery, ctx: &mut ClientContext<'_>) -> Option<String> {
         let is_found = match query {
             ClientsQuery::List { ids, subscribes } => {
                 !self.ended()
-                    && (ids.is_empty() || ids.binary_search(&self.identity.number()).is_ok())
+                    && (ids.is_empty() || ids.binary_search(&self.identity.number).is_ok())
                     && *subscribes != Some(self.subscriptions.is_empty())
             }
             ClientsQuery::Unblock { client, with_error } => {
-                *client == self.identity.number() && self.unblock(*with_error, ctx)
+                *client == self.identity.number && self.unblock(*with_error, ctx)
             }
             ClientsQuery::Kill { filter, .. } => return self.end_if(filter, ctx).then(|| "\n".into()),
             ClientsQuery::Monitor | ClientsQuery::Survey(_) => false,
@@ -101,7 +101,8 @@ impl ClientSession {
     }
 }
 
-/// Writes the reply to the command of a [`PendingAction::Clients`], given the lines of the matching clients.
+/// Writes the reply to the command of a [`PendingAction::Clients`](crate::PendingAction::Clients), given the lines
+/// of the matching clients.
 pub fn reply_about_clients(query: &ClientsQuery, lines: &str, writer: &mut Writer<'_>) {
     match query {
         ClientsQuery::List { .. } => writer.verbatim(lines),
@@ -115,7 +116,7 @@ pub fn reply_about_clients(query: &ClientsQuery, lines: &str, writer: &mut Write
 
 /// CLIENT ID
 fn id(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    let number = session.identity.number();
+    let number = session.identity.number;
     session.reply(|writer| writer.int(number as i64));
     Ok(())
 }
@@ -142,25 +143,16 @@ fn setname(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_
 
 /// CLIENT SETINFO LIB-NAME name | LIB-VER version
 fn setinfo(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    let plain = is_plain(args.get(3));
-    if args.get(2).eq_ignore_ascii_case(b"lib-name") {
-        if !plain {
-            return Err(Failure::Fixed(
-                "ERR lib-name cannot contain spaces, newlines or special characters.",
-            ));
-        }
-        session.identity.set_label(Label::Library, args.get(3));
-    } else if args.get(2).eq_ignore_ascii_case(b"lib-ver") {
-        if !plain {
-            return Err(Failure::Fixed(
-                "ERR lib-ver cannot contain spaces, newlines or special characters.",
-            ));
-        }
-        session.identity.set_label(Label::LibraryVersion, args.get(3));
-    } else {
-        let text = failure::quoting("ERR Unrecognized option '", args.get(2), "'");
-        return session.reply_error(&text);
+    let (label, name) = match &args.get(2).to_ascii_lowercase()[..] {
+        b"lib-name" => (Label::Library, "lib-name"),
+        b"lib-ver" => (Label::LibraryVersion, "lib-ver"),
+        _ => return session.reply_error(&failure::quoting("ERR Unrecognized option '", args.get(2), "'")),
+    };
+    if !is_plain(args.get(3)) {
+        let text = format!("ERR {name} cannot contain spaces, newlines or special characters.");
+        return session.reply_error(text.as_bytes());
     }
+    session.identity.set_label(label, args.get(3));
     session.reply_ok()
 }
 
@@ -174,7 +166,7 @@ fn info(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -
 /// `CLIENT LIST [TYPE type] [ID id ...]`
 fn list(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
     let (mut ids, mut subscribes) = (Vec::new(), None);
-    if args.len() == 4 && args.get(2).eq_ignore_ascii_case(b"type") {
+    if args.len() == 4 && args.is(2, "type") {
         match args.get(3).to_ascii_lowercase().as_slice() {
             b"normal" => subscribes = Some(false),
             b"pubsub" => subscribes = Some(true),
@@ -183,11 +175,10 @@ fn list(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) 
                 return Ok(());
             }
             _ => {
-                let text = failure::quoting("ERR Unknown client type '", args.get(3), "'");
-                return session.reply_error(&text);
+                return session.reply_error(&failure::quoting("ERR Unknown client type '", args.get(3), "'"));
             }
         }
-    } else if args.len() > 3 && args.get(2).eq_ignore_ascii_case(b"id") {
+    } else if args.len() > 3 && args.is(2, "id") {
         for id in args.iter().skip(3) {
             let id = parse_i64(id).filter(|id| *id >= 0);
             let id = id.ok_or(Failure::Fixed("ERR Invalid client ID"))?;
@@ -198,25 +189,21 @@ fn list(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) 
         return Err(Failure::Syntax);
     }
     // Cluster clients ask every node. To other clients the cluster is one server.
-    let is_for_all_nodes = session.routing.mode() == RouteMode::Proxy;
-    session.send_pending_action(|id| PendingAction::Clients {
-        id,
-        query: ClientsQuery::List { ids, subscribes },
-        is_for_all_nodes,
-    });
+    let is_for_all_nodes = session.routing.mode == RouteMode::Proxy;
+    session.ask_clients(ClientsQuery::List { ids, subscribes }, is_for_all_nodes);
     Ok(())
 }
 
 /// Describes the connection for CLIENT LIST and INFO: the fields of Redis 7.0 in their order, then the supported ones
 /// of 7.2. `args` is the command that the connection is executing.
 pub(crate) fn describe(session: &ClientSession, args: Option<&Args>, ctx: &ClientContext<'_>) -> String {
-    let age_s = ctx.wall_ms.saturating_sub(session.identity.created_ms()) / 1000;
+    let age_s = ctx.wall_ms.saturating_sub(session.identity.created_ms) / 1000;
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     let argument_bytes: usize = args.map_or(0, |args| args.iter().map(<[u8]>::len).sum());
     let (command, active_ms) = session
         .statistics
         .last()
-        .unwrap_or(("NULL", session.identity.created_ms()));
+        .unwrap_or(("NULL", session.identity.created_ms));
     let queued = session.transaction.as_ref().map(|_| session.statistics.queued());
     let flags = [
         ('O', session.is_monitor()),
@@ -233,7 +220,7 @@ pub(crate) fn describe(session: &ClientSession, args: Option<&Args>, ctx: &Clien
         .collect();
     let (input, output) = (session.input().capacity(), session.output.capacity());
     let fields: [(&str, &dyn Display); 30] = [
-        ("id", &session.identity.number()),
+        ("id", &session.identity.number),
         ("addr", &session.peer()),
         ("laddr", &local_address(ctx)),
         // The session has no socket.
@@ -242,10 +229,7 @@ pub(crate) fn describe(session: &ClientSession, args: Option<&Args>, ctx: &Clien
         ("age", &age_s),
         ("idle", &(ctx.wall_ms.saturating_sub(active_ms) / 1000)),
         ("flags", &(if flags.is_empty() { "N" } else { flags.as_str() })),
-        (
-            "db",
-            &session.routing.numbering().shown(session.routing.database()),
-        ),
+        ("db", &session.routing.numbering.shown(session.routing.database)),
         ("sub", &session.subscriptions.count(TopicKind::Channel)),
         ("psub", &session.subscriptions.count(TopicKind::Pattern)),
         ("ssub", &session.subscriptions.count(TopicKind::Sharded)),
@@ -290,7 +274,7 @@ pub(crate) fn local_address(ctx: &ClientContext<'_>) -> String {
 
 /// CLIENT NO-EVICT and NO-TOUCH ON | OFF: accepted, because there is no eviction.
 fn no_evict(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    if !args.get(2).eq_ignore_ascii_case(b"on") && !args.get(2).eq_ignore_ascii_case(b"off") {
+    if !args.is(2, "on") && !args.is(2, "off") {
         return Err(Failure::Syntax);
     }
     session.reply_ok()

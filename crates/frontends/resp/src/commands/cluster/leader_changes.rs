@@ -114,9 +114,8 @@ impl ClientSession {
     /// that store.
     pub(crate) fn check_known_leaders(&mut self, ctx: &ClientContext<'_>) -> Result<(), Failure> {
         let joined_ms = ctx.node.leaders.joined_ms;
-        if self.routing.mode() == RouteMode::Redirect && !self.routing.knows_leaders_of(joined_ms) {
-            self.routing
-                .learn_leaders(joined_ms.max(ctx.node.leaders.changed_ms));
+        if self.routing.mode == RouteMode::Redirect && !self.routing.knows_leaders_of(joined_ms) {
+            self.routing.knows_leaders_ms = joined_ms.max(ctx.node.leaders.changed_ms);
             return Err(LEADERS_CHANGED);
         }
         Ok(())
@@ -133,7 +132,7 @@ impl ClientSession {
         let is_unreported = ctx.node.stores.len() > 1 && !self.routing.knows_leaders_of(changed_ms);
         // If there is a new leader as well, the change stays unreported: only an error makes the client reload the map.
         if is_unreported && self.routing.knows_leaders_of(leaders.joined_ms) {
-            self.routing.learn_leaders(changed_ms);
+            self.routing.knows_leaders_ms = changed_ms;
         }
         is_unreported
     }
@@ -145,7 +144,7 @@ impl ClientSession {
         ctx: &mut ClientContext<'_>,
         send: impl FnOnce(&mut Self, &mut ClientContext<'_>),
     ) -> Result<(), Failure> {
-        let is_shared = self.routing.mode() == RouteMode::Redirect;
+        let is_shared = self.routing.mode == RouteMode::Redirect;
         self.check_known_leaders(ctx)?;
         if is_shared && (self.take_leadership_change(ctx) || !ctx.leaders_are_stable(BETWEEN_NODES_MS)) {
             return Err(LEADERS_CHANGED);

@@ -96,15 +96,15 @@ commands! {
 
 /// READONLY. Reads stay linearizable: some libraries send it on every connection, whatever the application wants.
 fn readonly(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    if session.routing.read_from() == ReadFrom::Leader {
-        session.routing.set_read_from(ReadFrom::Follower);
+    if session.routing.read_from == ReadFrom::Leader {
+        session.routing.read_from = ReadFrom::Follower;
     }
     accept(session, args, ctx)
 }
 
 /// READWRITE
 fn readwrite(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    session.routing.set_read_from(ReadFrom::Leader);
+    session.routing.read_from = ReadFrom::Leader;
     accept(session, args, ctx)
 }
 
@@ -117,7 +117,7 @@ fn accept(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_
 fn slots(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let node = ctx.node;
     let map = SlotMap::new(node, MapKind::of(session)?);
-    session.routing.learn_leaders(ctx.wall_ms);
+    session.routing.knows_leaders_ms = ctx.wall_ms;
     session.reply(|writer| {
         writer.array(map.ranges.len());
         for range in &map.ranges {
@@ -141,7 +141,7 @@ fn slots(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>)
 fn shards(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let node = ctx.node;
     let map = SlotMap::new(node, MapKind::of(session)?);
-    session.routing.learn_leaders(ctx.wall_ms);
+    session.routing.knows_leaders_ms = ctx.wall_ms;
     session.reply(|writer| {
         let masters = map.masters();
         writer.array(masters.len());
@@ -194,7 +194,7 @@ fn write_shard_node(node: &NodeView, store: &StoreInfo, role: &str, writer: &mut
 fn nodes(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let node = ctx.node;
     let map = SlotMap::new(node, MapKind::of(session)?);
-    session.routing.learn_leaders(ctx.wall_ms);
+    session.routing.knows_leaders_ms = ctx.wall_ms;
     let mut text = String::new();
     for store in map.nodes() {
         let myself = if store.id == node.store { "myself," } else { "" };
@@ -269,8 +269,7 @@ fn countkeysinslot(session: &mut ClientSession, args: &Args, ctx: &mut ClientCon
         .filter(|slot| *slot < SLOTS);
     let slot = slot.ok_or(Failure::Fixed("ERR Invalid slot"))?;
     if ctx.node.route_of(slot).is_none() {
-        let text = failure::unavailable(quorate_store::Refusal::NoShard);
-        return session.reply_error(&text);
+        return session.reply_error(&failure::unavailable(quorate_store::Refusal::NoShard));
     }
     let mut key_scan = KeyScan::new(Goal::Count(0), session, PAGE_KEYS);
     key_scan.database = 0;

@@ -42,9 +42,9 @@ impl MapKind {
         );
         let is_stack_exchange =
             names.0.starts_with(b"SE.Redis") || names.1.windows(11).any(|part| part == b"(SE.Redis-v");
-        match session.routing.mode() {
+        match session.routing.mode {
             RouteMode::Redirect => Ok(Self::AllOwned),
-            RouteMode::Proxy if session.routing.has_chosen_mode() => Ok(Self::KnownLeaders),
+            RouteMode::Proxy if session.routing.has_chosen_mode => Ok(Self::KnownLeaders),
             RouteMode::Proxy if is_stack_exchange => {
                 Err(Failure::Fixed("ERR This instance has cluster support disabled"))
             }

@@ -66,7 +66,7 @@ fn scan(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -
     let asked = scan_options(args).map_err(Failure::Fixed)?;
     (key_scan.from, key_scan.limit, key_scan.pattern, key_scan.kind) =
         (asked.from, asked.limit, asked.pattern, asked.kind);
-    if session.routing.mode() == RouteMode::Redirect {
+    if session.routing.mode == RouteMode::Redirect {
         let cursor = parse_cursor(args.get(1)).unwrap_or_default();
         key_scan.resume(cursor, ctx);
         if cursor == 0 && ctx.leaders_are_stable(BETWEEN_SCANS_MS) {
@@ -119,8 +119,8 @@ pub(crate) fn flush(session: &mut ClientSession, args: &Args, ctx: &mut ClientCo
     if args.len() > 2 || (args.len() == 2 && !option_known(args.get(1))) {
         return Err(Failure::Syntax);
     }
-    let is_all = args.get(0).eq_ignore_ascii_case(b"flushall");
-    if ctx.node.is_atomic && session.routing.mode() == RouteMode::Proxy {
+    let is_all = args.is(0, "flushall");
+    if ctx.node.is_atomic && session.routing.mode == RouteMode::Proxy {
         if is_all && let Some(parts) = session.flushes_with_dedicated_shards(ctx.node, true) {
             session.send_parts(ctx, (DATABASES_SLOT, true, Gather::AllOk), parts);
             return Ok(());
@@ -131,13 +131,13 @@ pub(crate) fn flush(session: &mut ClientSession, args: &Args, ctx: &mut ClientCo
     let part = |shard| Part::to_shard(shard, ForwardBody::Write(Op::Flush));
     let mut parts: Vec<Part> = ctx
         .node
-        .covered(session.routing.mode())
+        .covered(session.routing.mode)
         .map(|route| part(route.shard))
         .collect();
     let has_databases = ctx.node.knows(Feature::Databases)
         && ctx
             .node
-            .covered(session.routing.mode())
+            .covered(session.routing.mode)
             .any(|route| route.span.first_slot() == DATABASES_SLOT);
     if has_databases && is_all {
         let together = Part::to_slot(DATABASES_SLOT, ForwardBody::Write(Op::FlushDatabases));
@@ -149,7 +149,7 @@ pub(crate) fn flush(session: &mut ClientSession, args: &Args, ctx: &mut ClientCo
     }
     let slot = ctx
         .node
-        .covered(session.routing.mode())
+        .covered(session.routing.mode)
         .next()
         .map_or(0, |route| route.span.first_slot());
     session.send_with_stable_leaders(ctx, |session, ctx| {

@@ -8,10 +8,11 @@ use bytes::Bytes;
 use quorate_model_redis::commands::{FLUSH_THE_REST, databases_of};
 use quorate_model_redis::{DATABASES, DATABASES_SLOT, apart};
 use quorate_proto::{
-    COORDINATOR_SLOT, CrossShard, Feature, ForwardBody, Op, Query, Run, Unsplittable, UnsplittableSet,
+    COORDINATOR_SLOT, CrossShard, Feature, ForwardBody, Op, Query, Unsplittable, UnsplittableSet,
 };
 use quorate_store::ShardRoute;
 
+use super::Prepared;
 use crate::connection::{ClientSession, NodeView, Part};
 use crate::wire::parse_i64;
 
@@ -33,12 +34,12 @@ impl ClientSession {
     /// The dedicated shard of the selected database, if it has one.
     pub(crate) fn dedicated_shard<'a>(&self, node: &'a NodeView) -> Option<&'a ShardRoute> {
         node.dedicated_databases()
-            .find_map(|(database, route)| (database == self.routing.database()).then_some(route))
+            .find_map(|(database, route)| (database == self.routing.database).then_some(route))
     }
 
     /// Whether the selected database is in the shard that also stores script texts and function libraries.
     pub(crate) fn is_in_script_shard(&self, node: &NodeView) -> bool {
-        self.routing.database() > 0 && self.dedicated_shard(node).is_none()
+        self.routing.database > 0 && self.dedicated_shard(node).is_none()
     }
 
     /// Why a MOVE, COPY or SWAPDB cannot work, as far as this node knows. The shard of slot 0 checks this too, unless
@@ -51,10 +52,10 @@ impl ClientSession {
         }
         let real = |word: &Bytes| {
             let shown = u8::try_from(parse_i64(word)?).ok()?;
-            (shown < DATABASES).then(|| self.routing.numbering().real(shown))
+            (shown < DATABASES).then(|| self.routing.numbering.real(shown))
         };
         let (pair, swaps) = match &*databases_of(&mut words.to_vec()) {
-            [to] => ([self.routing.database(), real(to)?], false),
+            [to] => ([self.routing.database, real(to)?], false),
             [one, other] => ([real(one)?, real(other)?], true),
             _ => return None,
         };
@@ -73,9 +74,9 @@ impl ClientSession {
     /// Redirects an ONCE STATUS, or the cancellation of a blocking wait, to the shard of the selected database.
     #[cold]
     pub(crate) fn name_database(&self, body: &mut ForwardBody, node: &NodeView) {
-        let database = Unsplittable::Database(self.routing.database());
+        let database = Unsplittable::Database(self.routing.database);
         match body {
-            _ if self.routing.database() == 0 || !node.knows(Feature::CrossShard) => {}
+            _ if self.routing.database == 0 || !node.knows(Feature::CrossShard) => {}
             ForwardBody::Write(op @ Op::Settle { .. }) => *op = Op::SettleAt(database.address()),
             ForwardBody::Read(Query::Leave { slot, .. }) if self.dedicated_shard(node).is_some() => {
                 *slot = database.slot()
@@ -98,13 +99,7 @@ impl ClientSession {
         if dedicated == UnsplittableSet::NONE {
             return None;
         }
-        let run = |words: Vec<Bytes>| Run {
-            keys: Vec::new(),
-            commands: vec![words],
-            is_transaction: false,
-            watched: Vec::new(),
-            seed: 0,
-        };
+        let run = |words| Prepared::own(Vec::new(), words, true).into_run();
         let rest = run(vec![FLUSH_THE_REST.into(), dedicated.0.to_string().into()]);
         let rest = if by_coordinator {
             Part::to_slot(

@@ -17,8 +17,7 @@ use quorate_store::{ClientOutcome, Refusal, RouteMode, SLOTS};
 
 use crate::commands::cluster::leader_changes::{BETWEEN_SCANS_MS, LEADERS_CHANGED};
 use crate::connection::reply::long::{Piece, SLICE_BYTES, Unwritten};
-use crate::connection::reply_queue::Entry;
-use crate::connection::scatter_gather::{Gather, Group};
+use crate::connection::scatter_gather::Gather;
 use crate::connection::{ClientContext, ClientSession, Part};
 use crate::failure::{self, Text};
 use crate::wire::{Protocol, Writer, encoded};
@@ -88,16 +87,16 @@ impl KeyScan {
         KeyScan {
             goal,
             from: ScanPosition::default(),
-            end_slot: match session.routing.database() {
+            end_slot: match session.routing.database {
                 0 => SLOTS,
                 _ => DATABASES_SLOT + 1,
             },
             limit,
             pattern: None,
             kind: None,
-            database: session.routing.database(),
+            database: session.routing.database,
             has_wrapped: false,
-            mode: session.routing.mode(),
+            mode: session.routing.mode,
             stamp: None,
             listings: None,
             awaits_views: false,
@@ -200,10 +199,7 @@ impl KeyScan {
             return match self.mode {
                 RouteMode::Proxy if self.from.slot < self.end_slot => no_shard(),
                 _ => {
-                    self.from = ScanPosition {
-                        slot: self.end_slot,
-                        hash: 0,
-                    };
+                    self.from = start_of(self.end_slot);
                     Next::Done
                 }
             };
@@ -211,12 +207,7 @@ impl KeyScan {
         if route.span.first_slot() > self.from.slot {
             match self.mode {
                 RouteMode::Proxy => return no_shard(),
-                RouteMode::Redirect => {
-                    self.from = ScanPosition {
-                        slot: route.span.first_slot(),
-                        hash: 0,
-                    }
-                }
+                RouteMode::Redirect => self.from = start_of(route.span.first_slot()),
             }
         }
         self.page_end_slot = route.span.slots().end.min(self.end_slot);
@@ -257,10 +248,7 @@ impl KeyScan {
         if self.widen(ctx) {
             return self.next(ctx);
         }
-        let page_end = ScanPosition {
-            slot: self.page_end_slot,
-            hash: 0,
-        };
+        let page_end = start_of(self.page_end_slot);
         match outcome {
             ClientOutcome::Done(Answer::Page { next, keys, count }) => {
                 let next = next.unwrap_or(page_end);
@@ -307,10 +295,7 @@ impl KeyScan {
                 .covered(self.mode)
                 .any(|route| route.span.slots().end > self.from.slot);
             if !left && self.mode == RouteMode::Redirect {
-                self.from = ScanPosition {
-                    slot: self.end_slot,
-                    hash: 0,
-                };
+                self.from = start_of(self.end_slot);
             }
             return Next::Done;
         }
@@ -359,6 +344,10 @@ fn stamp(ctx: &ClientContext<'_>) -> u64 {
     1 + ctx.node.leaders.digest % (ALL_SHARDS - 1)
 }
 
+fn start_of(slot: u16) -> ScanPosition {
+    ScanPosition { slot, hash: 0 }
+}
+
 fn no_shard() -> Next {
     Next::Failed(failure::unavailable(Refusal::NoShard))
 }
@@ -371,9 +360,7 @@ impl ClientSession {
             Next::Done => self.reply(|writer| key_scan.write(writer)),
             Next::Request(request) => {
                 let slot = key_scan.from.slot;
-                let group = Group::new(self.protocol, slot, false, Gather::KeyScan(key_scan));
-                let entry_id = self.replies.push(Entry::Group(Box::new(group)));
-                self.send_first(entry_id, request, ctx);
+                self.send_parts(ctx, (slot, false, Gather::KeyScan(key_scan)), vec![request]);
             }
         }
     }

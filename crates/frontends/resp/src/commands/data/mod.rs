@@ -62,7 +62,7 @@ impl Prepared {
         let writes = places.is_some() && spec.in_shard.is_none_or(|spec| spec.writes);
         Self {
             keys: places.into_iter().flatten().map(|at| args.bytes(at)).collect(),
-            args: (0..args.len()).map(|at| args.bytes(at)).collect(),
+            args: args.bytes_from(0).collect(),
             writes,
         }
     }
@@ -135,7 +135,7 @@ pub(crate) fn send(
     args: &Args,
     ctx: &mut ClientContext<'_>,
 ) -> Handled {
-    if session.routing.database() > 0 {
+    if session.routing.database > 0 {
         return send_whole(session, spec, args, ctx);
     }
     match spec.route {
@@ -148,14 +148,15 @@ pub(crate) fn send(
         Route::CountEach => multi_key::exists(session, spec, args, ctx),
         Route::FlushShards => all_keys::flush(session, args, ctx),
         Route::ToDatabases => {
-            session.routing.select(1);
+            session.routing.database = 1;
             let handled = send_whole(session, spec, args, ctx);
-            session.routing.select(0);
+            session.routing.database = 0;
             handled
         }
     }
 }
 
+/// Sends a command that has a compact operation of its own, such as GET or SET.
 #[inline]
 fn send_short(
     session: &mut ClientSession,
@@ -190,6 +191,7 @@ fn send_short(
     }
 }
 
+/// Sends a command as its words, for the shard to parse.
 pub(crate) fn send_whole(
     session: &mut ClientSession,
     spec: &CommandSpec,
@@ -255,14 +257,14 @@ impl ClientSession {
     pub(crate) fn random(&self, ctx: &ClientContext<'_>) -> u64 {
         mix(
             mix(ctx.node.secret as u64, ctx.wall_ms),
-            self.identity.number() << 32 ^ u64::from(self.replies.next()),
+            self.identity.number << 32 ^ u64::from(self.replies.next()),
         )
     }
 
     /// Requests the mark of each key of a WATCH or WATCHMARK.
     pub(crate) fn ask_marks(&mut self, ctx: &mut ClientContext<'_>, args: &Args, shape: Shape) -> Handled {
         let keys = args.len() - 1;
-        if self.routing.database() > 0
+        if self.routing.database > 0
             || !self.allows_cross_shard(ctx)
             || multi_key::one_slot(self, args, 1).is_ok()
         {
@@ -300,7 +302,7 @@ impl ClientSession {
             || watched.as_ref().is_some_and(|watched| !watched.is_empty())
             || all.iter().any(|command| command.writes);
         let mut run = self.run_of(ctx, all, watched);
-        let (database, watched_in) = (self.routing.database(), self.executing.watched_in);
+        let (database, watched_in) = (self.routing.database, self.executing.watched_in);
         if self.allows_cross_shard(ctx) && (watched_in.is_some() || cross_shard::is_needed(database, &run)) {
             let lacks_text =
                 |command: &Vec<Bytes>| ScriptCall::of(command).is_some_and(|call| call.source.is_none());
@@ -335,6 +337,7 @@ impl ClientSession {
         Ok(())
     }
 
+    /// Builds the request for commands, rewritten as the cluster's version and the connection's numbering require.
     fn run_of(
         &self,
         ctx: &ClientContext<'_>,
@@ -354,7 +357,7 @@ impl ClientSession {
                 commands::correct(&mut args);
             }
             run.keys.extend(command.keys);
-            self.routing.numbering().translate(&mut args);
+            self.routing.numbering.translate(&mut args);
             if ctx.node.has_queues() {
                 commands::dump::name_restore(&mut args);
             }
@@ -367,15 +370,16 @@ impl ClientSession {
         run
     }
 
+    /// The slot of all keys of a request, or CROSSSLOT.
     fn slot_of(&self, run: &Run) -> Result<u16, Failure> {
-        if self.routing.database() > 0 {
+        if self.routing.database > 0 {
             return Ok(DATABASES_SLOT);
         }
         let watched = run.watched.iter().map(|(key, _)| key);
         let mut slots = run.keys.iter().chain(watched).map(|key| slot_of(key));
         let slot = slots.next().unwrap_or_default();
         if slots.any(|other| other != slot) {
-            return Err(Failure::cross_slot(self.routing.mode()));
+            return Err(Failure::cross_slot(self.routing.mode));
         }
         Ok(slot)
     }

@@ -23,8 +23,8 @@ use crate::wire::Args;
 /// The slot of the first key. In cluster mode all keys must be in it, as in Redis Cluster. Each key has `step`
 /// arguments.
 pub(crate) fn slot(session: &ClientSession, args: &Args, step: usize) -> Result<u16, Failure> {
-    match session.routing.mode() {
-        RouteMode::Redirect if !session.routing.is_direct() => one_slot(session, args, step),
+    match session.routing.mode {
+        RouteMode::Redirect if !session.routing.is_direct => one_slot(session, args, step),
         _ => Ok(slot_of(args.get(1))),
     }
 }
@@ -36,7 +36,7 @@ pub(crate) fn one_slot(session: &ClientSession, args: &Args, step: usize) -> Res
         .step_by(step)
         .all(|at| slot_of(args.get(at)) == slot);
     same.then_some(slot)
-        .ok_or(Failure::cross_slot(session.routing.mode()))
+        .ok_or(Failure::cross_slot(session.routing.mode))
 }
 
 fn read_part(args: &Args, part: usize, query: fn(Bytes) -> Query) -> Part {
@@ -86,6 +86,7 @@ pub(crate) fn exists(
     read_each(session, spec, args, ctx, (Gather::Sum(0), exists))
 }
 
+/// Sends a read with one request for each key, validated if it has several.
 fn read_each(
     session: &mut ClientSession,
     spec: &CommandSpec,
@@ -93,11 +94,7 @@ fn read_each(
     ctx: &mut ClientContext<'_>,
     (gather, make): (Gather, MakePart),
 ) -> Handled {
-    let (slot, keys, read_from) = (
-        slot(session, args, 1)?,
-        args.len() - 1,
-        session.routing.read_from(),
-    );
+    let (slot, keys, read_from) = (slot(session, args, 1)?, args.len() - 1, session.routing.read_from);
     if keys == 1 || !ctx.node.knows(Feature::CrossShard) || read_from == ReadFrom::Stale {
         session.send_group(ctx, args, (slot, false, gather), (keys, make));
         return Ok(());

@@ -53,7 +53,7 @@ enum Stage {
 pub(crate) fn read_key(args: &Args, part: usize) -> Part {
     let request = OptimisticRead {
         keys: vec![args.bytes(part + 1)],
-        wants_values: args.get(0).eq_ignore_ascii_case(b"mget"),
+        wants_values: args.is(0, "mget"),
     };
     read(
         slot_of(args.get(part + 1)),
@@ -145,7 +145,7 @@ impl ValidatedRead {
     }
 
     fn transaction(&self) -> Part {
-        let words: Vec<Bytes> = (0..self.args.len()).map(|at| self.args.bytes(at)).collect();
+        let words: Vec<Bytes> = self.args.bytes_from(0).collect();
         let run = Prepared::own(words[1..].to_vec(), words, false).into_run();
         if !quorate_model_redis::cross_shard::is_needed(0, &run) {
             return read(slot_of(self.args.get(1)), Query::Run(run));

@@ -19,7 +19,7 @@ use quorate_proto::{ClientsQuery, HotKey, SAMPLED_ONE_IN, SlowCommand, Subject};
 use quorate_random::scatter;
 
 use super::{Handler, commands, table};
-use crate::connection::{ClientContext, ClientSession, PendingAction};
+use crate::connection::{ClientContext, ClientSession};
 use crate::failure::{Failure, Handled};
 use crate::wire::{Args, parse_i64};
 
@@ -136,7 +136,7 @@ impl ClientSession {
         spec.each_key(args, |at, flags| {
             if left > 0 && flags != "not_key" {
                 left -= 1;
-                lock(&ctx.node.diagnosis.hot_keys).add(self.routing.database(), args.get(at), ctx.wall_ms);
+                lock(&ctx.node.diagnosis.hot_keys).add(self.routing.database, args.get(at), ctx.wall_ms);
             }
         });
     }
@@ -147,11 +147,7 @@ pub(crate) fn survey(session: &mut ClientSession, args: &Args, subject: Subject)
     if args.len() != 2 + usize::from(subject == Subject::Stop { reserves: true }) {
         return Err(Failure::Syntax);
     }
-    session.send_pending_action(|id| PendingAction::Clients {
-        id,
-        query: ClientsQuery::Survey(subject),
-        is_for_all_nodes: true,
-    });
+    session.ask_clients(ClientsQuery::Survey(subject), true);
     Ok(())
 }
 

@@ -13,7 +13,7 @@ use quorate_store::RouteMode;
 use super::{Diagnosis, lock, redaction};
 use crate::commands::pubsub::SUBSCRIBER_BYTES_MAX;
 use crate::commands::{Handler, commands, table};
-use crate::connection::{ClientContext, ClientSession, PendingAction};
+use crate::connection::{ClientContext, ClientSession};
 use crate::failure::Handled;
 use crate::wire::Args;
 
@@ -99,7 +99,7 @@ impl ClientSession {
             lines.dropped += 1;
             return;
         }
-        let database = ctx.node.numbering.shown(self.routing.database());
+        let database = ctx.node.numbering.shown(self.routing.database);
         lines.text += &line(
             ctx.wall_ms,
             database,
@@ -143,11 +143,7 @@ impl ClientSession {
 /// MONITOR. The reply comes when the nodes have switched their feeds on.
 fn monitor(session: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
     session.diagnosis.is_monitor = true;
-    let is_for_all_nodes = session.routing.mode() == RouteMode::Proxy;
-    session.send_pending_action(|id| PendingAction::Clients {
-        id,
-        query: ClientsQuery::Monitor,
-        is_for_all_nodes,
-    });
+    let is_for_all_nodes = session.routing.mode == RouteMode::Proxy;
+    session.ask_clients(ClientsQuery::Monitor, is_for_all_nodes);
     Ok(())
 }

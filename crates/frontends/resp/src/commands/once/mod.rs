@@ -63,7 +63,7 @@ fn once(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -
     if args.len() == 2 && first.eq_ignore_ascii_case(b"open") {
         return open(session, ctx, |id| id);
     }
-    if args.len() == 3 && first.eq_ignore_ascii_case(b"open") && args.get(2).eq_ignore_ascii_case(b"raw") {
+    if args.len() == 3 && first.eq_ignore_ascii_case(b"open") && args.is(2, "raw") {
         return open(session, ctx, raw_session);
     }
     if args.len() == 2 && first.eq_ignore_ascii_case(b"help") {
@@ -82,26 +82,26 @@ fn once(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -
 
 /// Whether the command that ONCE wraps is EXEC.
 pub(crate) fn is_of_exec(args: &Args) -> bool {
-    let is = |at: usize, word: &[u8]| at < args.len() && args.get(at).eq_ignore_ascii_case(word);
-    !is(1, b"status") && (is(3, b"exec") || is(3, b"ack") && is(5, b"exec"))
+    !args.is(1, "status") && (args.is(3, "exec") || args.is(3, "ack") && args.is(5, "exec"))
 }
 
 /// The command that ONCE wraps, if it is well-formed.
 pub(crate) fn inner(args: &Args) -> Option<(&'static CommandSpec, Args)> {
-    let has_ack = args.len() > 3 && args.get(3).eq_ignore_ascii_case(b"ack");
+    let has_ack = args.is(3, "ack");
     let at = if has_ack { 5 } else { 3 };
-    let inner = (at < args.len() && !args.get(1).eq_ignore_ascii_case(b"status")).then(|| args.tail(at))?;
+    let inner = (at < args.len() && !args.is(1, "status")).then(|| args.tail(at))?;
     let spec = table::look_up(&inner).ok()?;
     (spec.arity_fits(inner.len()) && spec.name != "once").then_some((spec, inner))
 }
 
+/// `ONCE session seq [ACK lowest] command [arg ...]`
 fn write(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     if args.len() < 4 {
         return Err(Failure::Arity("once"));
     }
     let client = id_of(args.get(1)).ok_or(BAD_ID)?;
     let seq = positive(args.get(2)).ok_or(BAD_SEQ)?;
-    let (lowest, at) = if args.get(3).eq_ignore_ascii_case(b"ack") {
+    let (lowest, at) = if args.is(3, "ack") {
         if args.len() < 6 {
             return Err(Failure::Arity("once"));
         }
@@ -160,7 +160,7 @@ fn status(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>)
             return Err(BAD_RAW_KEY);
         }
         (0, 1, |args, _| settle_raw(args.get(1)))
-    } else if session.routing.database() > 0 {
+    } else if session.routing.database > 0 {
         // In an unsharded database, a command on several keys is a single write.
         (DATABASES_SLOT, 1, |_, _| settle(DATABASES_SLOT, Bytes::new()))
     } else {
@@ -181,6 +181,7 @@ fn status(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>)
     Ok(())
 }
 
+/// The request that asks a shard whether a write ran, and fences it if not.
 fn settle(slot: u16, key: Bytes) -> Part {
     Part::to_slot(slot, ForwardBody::Write(Op::Settle { key }))
 }

@@ -22,7 +22,7 @@ pub(crate) fn body(args: &Args) -> Result<ForwardBody, Failure> {
         left: 2..args.len(),
     };
     let name = args.get(1).to_ascii_lowercase();
-    let body = if args.get(0).eq_ignore_ascii_case(b"raw") {
+    let body = if args.is(0, "raw") {
         raw(&name, &mut words)?
     } else {
         txn(&name, &mut words)?
@@ -148,11 +148,7 @@ impl Words<'_> {
 
     /// Consumes the next argument if it is this keyword.
     fn take(&mut self, word: &str) -> bool {
-        let is_next = !self.left.is_empty()
-            && self
-                .args
-                .get(self.left.start)
-                .eq_ignore_ascii_case(word.as_bytes());
+        let is_next = !self.left.is_empty() && self.args.is(self.left.start, word);
         self.left.start += usize::from(is_next);
         is_next
     }

@@ -120,7 +120,7 @@ impl ClientSession {
     ) -> Prepared {
         // Cluster clients send the command to every node, so the shard must tolerate repeats. Quorate's own client,
         // which sets its mode explicitly, sends it once.
-        let is_repeated = self.routing.mode() == RouteMode::Redirect && !self.routing.has_chosen_mode();
+        let is_repeated = self.routing.mode == RouteMode::Redirect && !self.routing.has_chosen_mode;
         let head = [name, if is_repeated { TO_EACH_NODE } else { "" }].map(Bytes::from);
         Prepared::own(
             Vec::new(),
@@ -152,10 +152,10 @@ impl ClientSession {
                  contain other commands or watch keys; nothing was run",
             ));
         }
-        let selected = self.routing.database();
-        self.routing.select(1);
+        let selected = self.routing.database;
+        self.routing.database = 1;
         let handled = self.run(ctx, all, watched, Shape::Plain);
-        self.routing.select(selected);
+        self.routing.database = selected;
         handled
     }
 }

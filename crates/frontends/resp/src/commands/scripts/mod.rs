@@ -160,7 +160,7 @@ impl ClientSession {
                 // Audited without the code, which may contain secrets.
                 self.audit(&Args::of(&[args.bytes(0), args.bytes(1)]));
             }
-            Ok(self.prepare_for_libraries(name, (1..args.len()).map(|at| args.bytes(at))))
+            Ok(self.prepare_for_libraries(name, args.bytes_from(1)))
         } else if !spec.keys.is_empty() {
             self.prepare_eval(
                 spec,
@@ -198,16 +198,16 @@ impl ClientSession {
             Some(_) => (Bytes::new(), None),
             None => script_of(spec, args)?,
         };
-        let words: Vec<Bytes> = (3..args.len()).map(|at| args.bytes(at)).collect();
+        let words: Vec<Bytes> = args.bytes_from(3).collect();
         let keys = usize::try_from(integer(args.get(2))?);
         let keys = keys.map_err(|_| Failure::Fixed("ERR Number of keys can't be negative"))?;
         let too_many = Failure::Fixed("ERR Number of keys can't be greater than number of args");
         let (keys, args) = words.split_at_checked(keys).ok_or(too_many)?;
         // Only scripts of database 0 may run cross-shard. In the others that would make every command wait for the
         // scripts before it.
-        let may_cross = self.routing.database() == 0 && self.allows_cross_shard(ctx);
+        let may_cross = self.routing.database == 0 && self.allows_cross_shard(ctx);
         let call = ScriptCall {
-            caller: &Caller::encode(self.routing.numbering(), may_cross, tracker, self.user_name()),
+            caller: &Caller::encode(self.routing.numbering, may_cross, tracker, self.user_name()),
             source: source.as_ref().or(found.as_ref()),
             mode: if spec.name.ends_with("_ro") {
                 ScriptMode::Read
@@ -231,7 +231,7 @@ fn prepare_management(spec: &CommandSpec, args: &Args, ctx: &ClientContext<'_>) 
             (store_command(ScriptMode::Load, &digest, source.as_ref()), true)
         }
         "script|exists" => {
-            let digests = (2..args.len()).map(|at| args.bytes(at));
+            let digests = args.bytes_from(2);
             ([named(SCRIPTS_EXIST)].into_iter().chain(digests).collect(), false)
         }
         _ => {
@@ -266,10 +266,10 @@ pub(crate) fn eval(session: &mut ClientSession, args: &Args, ctx: &mut ClientCon
 
 /// `SCRIPT LOAD script`, `SCRIPT EXISTS sha1 [sha1 ...]` and `SCRIPT FLUSH [ASYNC | SYNC]`
 fn manage(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    let selected = session.routing.database();
-    session.routing.select(selected.max(1));
+    let selected = session.routing.database;
+    session.routing.database = selected.max(1);
     let handled = eval(session, args, ctx);
-    session.routing.select(selected);
+    session.routing.database = selected;
     handled
 }
 
@@ -284,7 +284,7 @@ pub(crate) fn kill(session: &mut ClientSession, args: &Args, ctx: &mut ClientCon
     let unsplittables = ctx.node.regions.iter().filter(is_unsplittable);
     let parts: Vec<Part> = ctx
         .node
-        .covered(session.routing.mode())
+        .covered(session.routing.mode)
         .chain(unsplittables)
         .map(ask)
         .collect();

@@ -10,9 +10,10 @@ use bytes::Bytes;
 use quorate_model_redis::DATABASES_SLOT;
 use quorate_model_redis::commands::FIND_SCRIPT;
 use quorate_model_redis::scripts::ScriptMode;
-use quorate_proto::{Answer, Run, Token};
+use quorate_proto::{Answer, Token};
 use quorate_store::{ClientOutcome, ReadFrom, Refusal};
 
+use crate::commands::data::Prepared;
 use crate::commands::scripts;
 use crate::commands::table::CommandSpec;
 use crate::connection::reply_queue::Entry;
@@ -89,6 +90,7 @@ impl ClientSession {
         true
     }
 
+    /// Sends an internal command to the leader of the shard that stores scripts and libraries.
     pub(crate) fn ask_for_script(
         &self,
         entry_id: u32,
@@ -96,13 +98,7 @@ impl ClientSession {
         writes: bool,
         ctx: &mut ClientContext<'_>,
     ) {
-        let run = Run {
-            keys: Vec::new(),
-            commands: vec![command],
-            is_transaction: false,
-            watched: Vec::new(),
-            seed: 0,
-        };
+        let run = Prepared::own(Vec::new(), command, writes).into_run();
         let request = Part::to_slot(DATABASES_SLOT, run.into_body(1, writes));
         self.send(entry_id, request, None, ctx);
         ctx.forward_last();

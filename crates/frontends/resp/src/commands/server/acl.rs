@@ -94,11 +94,7 @@ commands! {
 const TOKEN_S_MAX: i64 = 7 * 86_400;
 
 fn too_many_arguments(session: &mut ClientSession, args: &Args) -> Handled {
-    session.reply_error(&failure::quoting(
-        "ERR unknown subcommand or wrong number of arguments for '",
-        args.get(1),
-        "'. Try ACL HELP.",
-    ))
+    session.reply_error(&failure::malformed_subcommand("acl", args.get(1)))
 }
 
 fn write_texts<T: AsRef<[u8]>>(texts: impl ExactSizeIterator<Item = T>, writer: &mut Writer<'_>) {
@@ -309,9 +305,9 @@ fn cat(session: &mut ClientSession, args: &Args, _: &mut ClientContext<'_>) -> H
 fn log(session: &mut ClientSession, args: &Args, _: &mut ClientContext<'_>) -> Handled {
     let most = match args.len() {
         2 => 10,
-        3 if args.get(2).eq_ignore_ascii_case(b"reset") => {
+        3 if args.is(2, "reset") => {
             session.audit(args);
-            session.pending_actions().push(PendingAction::ResetLog);
+            session.pending_actions.push(PendingAction::ResetLog);
             return session.reply_ok();
         }
         3 => usize::try_from(integer(args.get(2))?).unwrap_or(0),

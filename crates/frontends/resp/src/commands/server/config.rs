@@ -135,11 +135,10 @@ fn set(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) ->
     if !args.len().is_multiple_of(2) {
         return Err(Failure::Syntax);
     }
-    if args.len() == 4 && args.get(2).eq_ignore_ascii_case(b"requirepass") {
+    if args.len() == 4 && args.is(2, "requirepass") {
         return acl::require_password(session, args.get(3), ctx);
     }
-    if args.len() == 4 && args.get(2).eq_ignore_ascii_case(b"notify-keyspace-events") && ctx.node.has_queues()
-    {
+    if args.len() == 4 && args.is(2, "notify-keyspace-events") && ctx.node.has_queues() {
         let events = KeyEvents::parse(args.get(3)).ok_or(Failure::Fixed(
             "ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events') - Invalid event class character. \
              Use 'Ag$lshzxeKEtmdn'.",

@@ -12,8 +12,8 @@ use quorate_api::Access;
 use quorate_store::Standing;
 
 use super::{Redirect, TrackingPendingAction};
+use crate::connection::ClientSession;
 use crate::connection::reply_queue::Entry;
-use crate::connection::{ClientSession, PendingAction};
 use crate::wire::{Protocol, Writer};
 
 /// If the waiting invalidations exceed this size, one invalidation of all keys replaces them.
@@ -195,13 +195,12 @@ impl ClientSession {
             };
             let Some(invalidation) = invalidation else { return };
             if let Some(to) = tracking.redirect {
-                let connection = self.identity.id();
-                self.pending_actions()
-                    .push(PendingAction::Tracking(TrackingPendingAction::Pass {
-                        connection,
-                        to,
-                        invalidation,
-                    }));
+                let connection = self.identity.id;
+                self.push_tracking_action(TrackingPendingAction::Pass {
+                    connection,
+                    to,
+                    invalidation,
+                });
             } else if self.protocol == Protocol::Resp3 {
                 invalidation.write(&mut Writer::new(self.output.tail(), self.protocol), self.protocol);
             }
@@ -212,8 +211,8 @@ impl ClientSession {
     #[must_use]
     pub fn as_target(&self) -> Option<Redirect> {
         (self.is_logged_in() && !self.ended()).then(|| Redirect {
-            client: self.identity.number(),
-            connection: self.identity.id(),
+            client: self.identity.number,
+            connection: self.identity.id,
         })
     }
 

@@ -104,6 +104,10 @@ impl Tracking {
 }
 
 impl ClientSession {
+    fn push_tracking_action(&mut self, action: TrackingPendingAction) {
+        self.pending_actions.push(PendingAction::Tracking(action));
+    }
+
     fn tracking_options(&self) -> Option<&Options> {
         self.tracking.as_ref()?.options.as_ref()
     }
@@ -137,12 +141,7 @@ impl ClientSession {
         if found.is_some() {
             tracking.redirect = found;
             let wants_all = tracking.asked.as_ref().is_some_and(|asked| asked.bcast);
-            return self
-                .pending_actions()
-                .push(PendingAction::Tracking(TrackingPendingAction::Begin {
-                    id,
-                    wants_all,
-                }));
+            return self.push_tracking_action(TrackingPendingAction::Begin { id, wants_all });
         }
         tracking.asked = None;
         self.tracking.take_if(|tracking| tracking.options.is_none());
@@ -165,9 +164,8 @@ impl ClientSession {
 
     pub(crate) fn end_tracking(&mut self) {
         if self.tracking.take().is_some() {
-            let connection = self.identity.id();
-            self.pending_actions()
-                .push(PendingAction::Tracking(TrackingPendingAction::End { connection }));
+            let connection = self.identity.id;
+            self.push_tracking_action(TrackingPendingAction::End { connection });
         }
     }
 
@@ -208,12 +206,8 @@ impl ClientSession {
         let may_read = !keys.is_empty() || spec.group == "scripting";
         if let Some(tracking) = self.tracking.as_mut().filter(|_| may_read) {
             tracking.dropped_us = None;
-            let connection = self.identity.id();
-            self.pending_actions()
-                .push(PendingAction::Tracking(TrackingPendingAction::Read {
-                    connection,
-                    keys,
-                }));
+            let connection = self.identity.id;
+            self.push_tracking_action(TrackingPendingAction::Read { connection, keys });
         }
     }
 
@@ -222,7 +216,7 @@ impl ClientSession {
         let tracking = self.tracking.as_ref()?;
         let options = tracking.options.as_ref()?;
         let is_cached = !options.bcast && options.caches(tracking.is_caching_reversed);
-        (is_cached && ctx.node.knows(Feature::ScriptReads)).then(|| self.identity.number())
+        (is_cached && ctx.node.knows(Feature::ScriptReads)).then(|| self.identity.number)
     }
 
     /// The keys of a command whose reply the client may cache. A script is assumed to read the keys that it declares.

@@ -47,6 +47,7 @@ impl ClientSession {
     }
 }
 
+/// What a cross-shard request may change. `None` if it writes nothing.
 fn changed_by(run: &Run) -> Option<Invalidation> {
     let mut writes = false;
     for command in &run.commands {

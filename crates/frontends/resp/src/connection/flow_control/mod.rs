@@ -221,6 +221,7 @@ impl ClientSession {
                     && self.replies.len() <= self.flow.limits.pipeline_depth_max / 2)
     }
 
+    /// Whether any limit, or a command that runs alone, keeps the next command from starting.
     fn full(&self) -> bool {
         self.replies.len() >= self.flow.limits.pipeline_depth_max
             || self.replies.len() * self.flow.reply_bytes >= REPLY_BYTES_EXPECTED_MAX

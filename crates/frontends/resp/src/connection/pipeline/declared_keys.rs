@@ -44,6 +44,7 @@ pub(super) fn uses_only_declared_keys(source: &[u8]) -> bool {
     })
 }
 
+/// Whether the token at `at` cannot lead to the use of an undeclared key.
 fn is_harmless(tokens: &[Token<'_>], at: usize, variables: &Variables<'_>) -> bool {
     let before = &tokens[..at];
     match tokens[at..] {

@@ -53,6 +53,7 @@ enum Role {
 }
 
 impl Footprint {
+    /// A write to an unknown slot.
     pub(crate) const ANY_WRITE: Self = Self {
         slot: NO_SLOT,
         home: NO_SLOT,

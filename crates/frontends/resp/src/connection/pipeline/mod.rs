@@ -39,7 +39,7 @@ pub(crate) struct Pipeline {
     order: PipelineOrder,
     /// Whether scripts may leave their slot and run at the coordinator.
     allows_cross_shard: bool,
-    /// How many unfinished requests are [barriers](Trace::is_barrier).
+    /// How many unfinished requests are [barriers](Footprint::is_barrier).
     barriers: usize,
     held: VecDeque<Held>,
     held_slots: BTreeMap<u16, usize>,
@@ -269,6 +269,7 @@ impl Pipeline {
         None
     }
 
+    /// Sends a request, or refuses it if it depends on a write that has failed.
     fn send(
         &mut self,
         replies: &mut ReplyQueue,
@@ -338,6 +339,7 @@ impl Pipeline {
         is_final
     }
 
+    /// Records a failed write, so that later requests that depend on it are refused.
     pub(crate) fn note_failure(
         &mut self,
         mut entry_id: u32,
@@ -416,6 +418,7 @@ impl Pipeline {
             .position(which)
     }
 
+    /// Sends the held requests from the front, until one has to wait.
     fn release(&mut self, replies: &mut ReplyQueue, out: &mut Vec<ClientRequest>) {
         while let Some(first) = self.held.front() {
             let entry_id = entry_id_of(&first.request);
@@ -457,6 +460,7 @@ fn scripts_of(request: &ClientRequest) -> impl Iterator<Item = ScriptName> {
     calls_of(request).map(|call| (call.digest.clone(), call.function.cloned()))
 }
 
+/// The same script request, addressed to the coordinator.
 fn for_coordinator(request: ClientRequest) -> ClientRequest {
     let ForwardBody::Write(Op::Run(run)) = request.body else {
         unreachable!("only scripts of database 0 leave their slot")

@@ -237,7 +237,7 @@ fn list(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) 
     let all = table::with_subcommands();
     let matching: Vec<&str> = match args.len() {
         2 => all.map(|spec| spec.name).collect(),
-        5 if args.get(2).eq_ignore_ascii_case(b"filterby") => {
+        5 if args.is(2, "filterby") => {
             let value = args.get(4);
             let matches: &dyn Fn(&CommandSpec) -> bool = match args.get(3).to_ascii_lowercase().as_slice() {
                 b"module" => &|_| false,
@@ -260,10 +260,7 @@ fn list(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) 
 
 /// `COMMAND GETKEYS command [arg ...]`
 fn getkeys(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    if args.len() > 6
-        && args.get(2).eq_ignore_ascii_case(b"once")
-        && args.get(3).eq_ignore_ascii_case(b"status")
-    {
+    if args.len() > 6 && args.is(2, "once") && args.is(3, "status") {
         let keys: Vec<&[u8]> = args.iter().skip(6).collect();
         reply_keys(session, &keys);
         return Ok(());
@@ -302,11 +299,10 @@ fn reply_keys(session: &mut ClientSession, keys: &[&[u8]]) {
 
 /// For `COMMAND GETKEYS ONCE ...`, the equivalent request about the wrapped command, which has the same keys.
 fn inner_request(args: &Args) -> Option<Args> {
-    let is = |at: usize, word: &[u8]| at < args.len() && args.get(at).eq_ignore_ascii_case(word);
-    if !is(2, b"once") {
+    if !args.is(2, "once") {
         return None;
     }
-    let command = if is(5, b"ack") { 7 } else { 5 };
+    let command = if args.is(5, "ack") { 7 } else { 5 };
     // The two words before the command take the place of COMMAND GETKEYS.
     (command < args.len()).then(|| args.tail(command - 2))
 }

@@ -67,7 +67,7 @@ impl Keyspace {
     /// Asks the shards. The reply is `text`, with the number of keys at `at`.
     pub(crate) fn ask(session: &mut ClientSession, text: String, at: usize, ctx: &mut ClientContext<'_>) {
         let slots = |route: &ShardRoute| (route.span.slots().start, route.span.slots().end);
-        let mut asked: Vec<_> = ctx.node.covered(session.routing.mode()).map(slots).collect();
+        let mut asked: Vec<_> = ctx.node.covered(session.routing.mode).map(slots).collect();
         if asked.is_empty() {
             session.reply(|writer| writer.verbatim(&text));
             return;
@@ -79,7 +79,7 @@ impl Keyspace {
             SHARDS
         };
         let left = asked.split_off(asked.len().min(most));
-        let databases = if session.routing.mode() == RouteMode::Proxy && ctx.node.knows(Feature::Databases) {
+        let databases = if session.routing.mode == RouteMode::Proxy && ctx.node.knows(Feature::Databases) {
             1..DATABASES
         } else {
             0..0
@@ -99,7 +99,7 @@ impl Keyspace {
             answered: 0,
             found: Found::default(),
             others: BTreeMap::new(),
-            numbering: session.routing.numbering(),
+            numbering: session.routing.numbering,
         };
         let parts: Vec<Part> = keyspace.asked.iter().map(|asked| keyspace.part(*asked)).collect();
         let first = ctx.requests.len();

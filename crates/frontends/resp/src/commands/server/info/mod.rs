@@ -150,7 +150,7 @@ fn sections(
 fn server(lines: &mut Lines, session: &ClientSession, ctx: &ClientContext<'_>) {
     let node = ctx.node;
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    let mode = match session.routing.mode() {
+    let mode = match session.routing.mode {
         RouteMode::Proxy => "standalone",
         RouteMode::Redirect => "cluster",
     };
@@ -283,7 +283,7 @@ fn latencystats(lines: &mut Lines, _session: &ClientSession, _ctx: &ClientContex
 fn cluster(lines: &mut Lines, session: &ClientSession, _ctx: &ClientContext<'_>) {
     lines.add(
         "cluster_enabled",
-        u8::from(session.routing.mode() == RouteMode::Redirect),
+        u8::from(session.routing.mode == RouteMode::Redirect),
     );
 }
 
