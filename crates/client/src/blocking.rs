@@ -36,11 +36,11 @@ pub struct Client {
 }
 
 impl Client {
-    /// As [`Client::connect_with`](crate::Client::connect_with).
+    /// Connects like the asynchronous [`Client::connect_with`](crate::Client::connect_with).
     ///
     /// # Errors
     ///
-    /// As there, and if the system cannot provide a runtime.
+    /// The errors of that method, and [`Error::Unavailable`] if the runtime cannot be created.
     pub fn connect<A: Into<String>>(
         nodes: impl IntoIterator<Item = A>,
         options: Options,
@@ -52,11 +52,11 @@ impl Client {
         Ok(Self { client, runtime })
     }
 
-    /// Runs `work` with the asynchronous client, and waits until it ends.
+    /// Runs `work` with the asynchronous client, and blocks until it finishes.
     ///
     /// # Errors
     ///
-    /// Those of `work`.
+    /// Any error that `work` returns.
     ///
     /// # Panics
     ///
@@ -65,7 +65,7 @@ impl Client {
         self.runtime.block_on(work(&self.client))
     }
 
-    /// A handle whose commands have this deadline.
+    /// Returns a clone of the client whose commands have this deadline. It shares all connections.
     #[must_use]
     pub fn within(&self, deadline: Duration) -> Self {
         Self {
@@ -80,11 +80,11 @@ impl Client {
         self.client.counters()
     }
 
-    /// As [`Client::subscribe`](crate::Client::subscribe).
+    /// The blocking form of [`Client::subscribe`](crate::Client::subscribe).
     ///
     /// # Errors
     ///
-    /// As there.
+    /// See [`Error`].
     pub fn subscribe(&self, topics: impl IntoIterator<Item = Topic>) -> Result<Subscription, Error> {
         Ok(Subscription {
             inner: self.runtime.block_on(self.client.subscribe(topics))?,
@@ -102,7 +102,7 @@ impl Client {
     }
 }
 
-/// Methods that wait for those of the same name of the asynchronous client.
+/// Generates blocking wrappers for the asynchronous client's methods of the same name.
 macro_rules! blocking {
     ($(fn $name:ident($($arg:ident: $type:ty),*) -> $result:ty;)*) => {
         impl Client {$(
@@ -228,7 +228,7 @@ impl Subscription {
         self.runtime.block_on(self.inner.receive())
     }
 
-    /// As [`Subscription::receive`], but `None` if nothing comes in this time.
+    /// Like [`Subscription::receive`], but returns `None` if no event arrives within `time`.
     pub fn receive_within(&mut self, time: Duration) -> Result<Option<Event>, Error> {
         let receive = async { tokio::time::timeout(time, self.inner.receive()).await };
         self.runtime.block_on(receive).ok().transpose()

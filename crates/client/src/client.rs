@@ -1,4 +1,7 @@
-//! The client: the state that its handles share, and how it runs a command.
+//! [`Client`]: the state that its clones share, and the loop that sends a command until it has an answer.
+//!
+//! All decisions (which node to ask, when to retry, which session to use) are made by the deterministic `Machine` of
+//! `quorate_client_core`, which the simulator also runs. This module carries them out with sockets and timers.
 
 mod running;
 mod seeds;
@@ -58,15 +61,15 @@ struct Shared {
     database: u8,
     permits: Semaphore,
     machine: Mutex<Machine>,
-    /// Notified when a session was opened, or could not be, and when a write ended.
+    /// Notified when an attempt to open a session finishes, and when a write finishes.
     sessions_changed: Notify,
     counting: Counting,
     has_transactions: AtomicBool,
-    /// The machine counts time from here.
+    /// The origin of the times that are passed to the machine.
     begun: Instant,
 }
 
-/// A command, and how to treat it.
+/// A command's arguments, with what is needed to route and retry it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Request<'a> {
     pub(crate) effect: Effect,
@@ -75,13 +78,13 @@ pub(crate) struct Request<'a> {
     pub(crate) args: &'a [&'a [u8]],
 }
 
-/// The connection that the attempts at a command take.
+/// The kind of connection on which a command is sent.
 enum Via<'a> {
-    /// The one that all commands share, behind these.
+    /// The connection that all ordinary commands share. The frame's commands are sent first in each attempt.
     Shared(&'a Frame),
-    /// One of its own, because it blocks.
+    /// A dedicated connection, for a blocking command.
     Own,
-    /// A new one, which is kept if the node confirms all these subscriptions.
+    /// A new connection for the frame's subscriptions. It is stored in the option if the node confirms all of them.
     Listener(&'a Frame, &'a mut Option<Listener>),
 }
 
@@ -102,11 +105,11 @@ impl Client {
         Self::connect_with(nodes, Options::default()).await
     }
 
-    /// As [`Client::connect`], with settings.
+    /// Like [`Client::connect`], with custom settings.
     ///
     /// # Errors
     ///
-    /// As there.
+    /// As for [`Client::connect`].
     pub async fn connect_with<A: Into<String>>(
         nodes: impl IntoIterator<Item = A>,
         options: Options,
@@ -146,7 +149,7 @@ impl Client {
         }
     }
 
-    /// A handle whose commands have this deadline.
+    /// Returns a clone of the client whose commands have this deadline. It shares all connections and sessions.
     #[must_use]
     pub fn within(&self, deadline: Duration) -> Self {
         let shared = self.shared.clone();
@@ -169,13 +172,13 @@ impl Client {
         self.run_behind(&Frame::default(), request).await
     }
 
-    /// As [`Client::run`], with `queued` in front of each attempt.
+    /// Like [`Client::run`], but sends the commands in `queued` first in each attempt, as MULTI and EXEC need.
     pub(crate) async fn run_behind(&self, queued: &Frame, request: Request<'_>) -> Result<Reply, Error> {
         let slot = request.key.map(|key| self.shared.slot_of(key));
         self.run_at(slot, queued, request).await
     }
 
-    /// As [`Client::run_behind`], for the shard that has a slot.
+    /// Like [`Client::run_after`], but routes by `slot` instead of by the request's key.
     pub(crate) async fn run_at(
         &self,
         slot: Option<u16>,
@@ -210,8 +213,9 @@ impl Client {
         }
     }
 
-    /// Runs a command that a node may hold for `timeout`. It takes no permit, because the write that it waits for may need
-    /// one. If its outcome stays unknown, it names no write: a status would only see the first of the node's attempts.
+    /// Runs a command that may block on the node for `timeout`. It does not count against `in_flight_max`, because the
+    /// write that would unblock it may need a permit. An unknown outcome carries no `WriteId`: a status query would see
+    /// only the first of the node's attempts.
     pub(crate) async fn run_blocking(&self, request: Request<'_>, timeout: Duration) -> Result<Reply, Error> {
         let shared = self.shared.clone();
         count(&shared.counting.commands);
@@ -227,7 +231,7 @@ impl Client {
             .await
     }
 
-    /// Subscribes on any node, and first on another one than that which was `lost`.
+    /// Opens a subscription connection to any node, preferring another node than the one whose connection was `lost`.
     pub(crate) async fn listen(
         &self,
         subscriptions: &Frame,
@@ -249,17 +253,17 @@ impl Client {
         listener.ok_or_else(|| unexpected(&reply))
     }
 
-    /// The time since it was created.
+    /// The time since the client was created.
     pub(crate) fn age(&self) -> Moment {
         self.shared.now()
     }
 
-    /// The time within which its commands end.
+    /// The time limit of each command.
     pub(crate) fn deadline(&self) -> Duration {
         self.deadline
     }
 
-    /// Does what the machine says until the command has ended.
+    /// The retry loop: carries out the machine's steps until the command has a result.
     async fn repeat(
         &self,
         running: &mut Running,
@@ -300,7 +304,7 @@ impl Client {
         }
     }
 
-    /// Lets the machine decide something, and begins the background calls that follow.
+    /// Calls the machine under its lock, and then spawns the background calls that it has requested.
     fn decide<T>(&self, decide: impl FnOnce(&mut Machine, Moment) -> T) -> T {
         let (decided, background_calls) = {
             let mut machine = self.shared.machine();
@@ -313,7 +317,8 @@ impl Client {
         decided
     }
 
-    /// Runs a read of the client's own. It takes no permit, because commands that have one may wait for it.
+    /// Runs an internal request, for the slot map or a session. It takes no permit, because commands that hold one may
+    /// be waiting for it.
     fn spawn_background_call(&self, background_call: BackgroundCall) {
         let client = self.clone();
         let deadline = self.shared.now() + self.deadline;
@@ -337,7 +342,7 @@ impl Client {
     }
 }
 
-/// Encodes a command behind others, under its identity if it has one.
+/// Encodes a command after those in `queued`, wrapped in `ONCE` if it is a write under a session.
 fn frame(queued: &Frame, args: &[&[u8]], once: Option<Once>) -> Frame {
     let mut frame = queued.clone();
     frame
@@ -359,7 +364,7 @@ fn frame(queued: &Frame, args: &[&[u8]], once: Option<Once>) -> Frame {
     frame
 }
 
-/// What a session is called in the key space of a command.
+/// The session id to use for a command. Writes to the `raw` key space use an id derived from the session's.
 fn session_for(args: &[&[u8]], session: u128) -> SessionId {
     SessionId(raw_key(args).map_or(session, |_| quorate_client_core::raw_session(session)))
 }
@@ -383,7 +388,7 @@ impl Shared {
         self.begun.elapsed()
     }
 
-    /// The slot whose shard has the key. Databases from 1 on lie together.
+    /// The slot by which a key is routed. All databases other than 0 share one slot.
     fn slot_of(&self, key: &[u8]) -> u16 {
         if self.database == 0 {
             slot_of(key)

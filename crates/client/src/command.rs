@@ -1,4 +1,4 @@
-//! Commands without a method of their own.
+//! [`Command`], for running any command that has no dedicated method on [`Client`].
 
 use quorate_client_core::{Effect, Usage, invalid};
 
@@ -9,8 +9,8 @@ use crate::resp::Reply;
 
 /// A command for [`Client::command`].
 ///
-/// Of scripts, PUBLISH, XREAD, XREADGROUP and the blocking pops the client knows by itself where their keys are, whether
-/// they write, and for how long they [wait](crate::Wait).
+/// For scripts, PUBLISH, XREAD, XREADGROUP and the blocking pops, the client works out by itself which arguments are
+/// keys, whether the command writes, and how long it may [block](crate::Wait).
 ///
 /// ```no_run
 /// use quorate_client::{Client, Command};
@@ -151,8 +151,8 @@ impl Client {
         }
     }
 
-    /// What each `$` of a blocking XREAD stands for now, with its position. In a later attempt it would skip what was
-    /// added in between.
+    /// Resolves each `$` of a blocking XREAD to the stream's current last id, and returns these with their argument
+    /// positions. Otherwise a retry would skip the entries that were added since the first attempt.
     async fn last_ids(&self, words: &[&[u8]], usage: &Usage) -> Result<Vec<(usize, String)>, Error> {
         let mut ids = Vec::new();
         let is_waiting_read = usage.blocks.is_some() && usage.effect == Some(Effect::Read);

@@ -1,4 +1,4 @@
-//! The methods for the commands.
+//! The methods of [`Client`] for strings and keys, and for resolving writes with an unknown outcome.
 
 use std::fmt;
 use std::time::Duration;
@@ -312,9 +312,9 @@ impl Client {
         Ok(deleted.into_iter().map(u64::from).sum())
     }
 
-    /// Settles the outcome of an unknown write. If the write has not run by now, it never will, because attempts that
-    /// are still under way are refused from now on. If the result is [`Status::NeverRuns`] and you want the write to
-    /// run, send it again as a new one.
+    /// Resolves a write that ended with [`Error::Unknown`]. If the write has not run yet, this call also fences it:
+    /// attempts that are still in flight are refused, so it never runs. After [`Status::NeverRuns`] you can safely send
+    /// it again as a new write.
     pub async fn status(&self, write: &WriteId) -> Result<Status, Error> {
         let (session, seq) = (write.session.to_string(), write.seq.to_string());
         let args = [

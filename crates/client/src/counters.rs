@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub struct Counters {
     /// Commands that were started.
     pub commands: u64,
-    /// Attempts to send them to a node. As many as `commands`, as long as nothing fails and the client knows the
+    /// Attempts to send commands to a node. Equals `commands` as long as nothing fails and the client knows the
     /// leaders.
     pub attempts: u64,
-    /// Replies that named another node, because the client's map of shards was out of date.
+    /// `MOVED` redirections received because the client's map of shards was out of date.
     pub hints: u64,
     /// Attempts at the client's own requests, for the map and for sessions.
     pub own_attempts: u64,
@@ -19,7 +19,8 @@ pub struct Counters {
     pub sessions_opened: u64,
 }
 
-/// The counters while they change. They are read one by one, not all at one moment.
+/// The atomic counters from which [`Counters`] is read. They are read one by one, so the result is not a consistent
+/// snapshot.
 #[derive(Debug, Default)]
 pub(crate) struct Counting {
     pub(crate) commands: AtomicU64,

@@ -1,4 +1,4 @@
-//! Addresses and URLs.
+//! Parses node addresses and `redis://` URLs, with their credentials.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,7 +10,7 @@ use crate::Tls;
 /// A user and its password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Login {
-    /// `default` if the cluster has only a password.
+    /// The user name; `default` if the cluster has only a password.
     pub user: Vec<u8>,
     /// The password.
     pub password: Vec<u8>,
@@ -30,12 +30,12 @@ impl fmt::Debug for Login {
     }
 }
 
-/// What it takes to be let in.
+/// The login and TLS settings for connecting to a cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Credentials {
-    /// `None`: no login.
+    /// The user to log in as, or `None` to skip the login.
     pub login: Option<Login>,
-    /// `None`: no encryption.
+    /// The TLS files, or `None` for an unencrypted connection.
     pub tls: Option<Tls>,
 }
 
@@ -59,8 +59,9 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Reads several nodes of one cluster. Returns their addresses, and what holds for all: what a URL says, or else what
-    /// is given here.
+    /// Parses the addresses or URLs of several nodes of one cluster. Returns their addresses, and an endpoint with the
+    /// settings for all of them. A login or database in a URL overrides the one given here; TLS files given here take
+    /// precedence.
     ///
     /// # Errors
     /// If a URL is invalid. The text never quotes it.
@@ -90,7 +91,7 @@ impl Endpoint {
         Ok((nodes.into_iter().map(|node| node.addr).collect(), common))
     }
 
-    /// The same at another address.
+    /// Returns an endpoint with the same settings and another address.
     #[must_use]
     pub fn at(&self, addr: &str) -> Self {
         Self {

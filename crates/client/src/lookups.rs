@@ -10,7 +10,7 @@ use crate::resp::Reply;
 use crate::slots::slot_of;
 use crate::{Error, Reason};
 
-/// A shard, as its leader reported it last.
+/// A shard, as its leader last reported it to the controller.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Shard {
     /// Its id.
@@ -27,14 +27,14 @@ pub struct Shard {
     pub conf_ver: u64,
 }
 
-/// A store.
+/// A store: one node of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Store {
     /// Its id.
     pub id: u64,
-    /// `up`, `unheard` or `down`.
+    /// Whether it is reachable: `up`, `unheard` or `down`.
     pub state: String,
-    /// `active`, `draining` or `removed`.
+    /// Its administrative state: `active`, `draining` or `removed`.
     pub service: String,
     /// Where clients reach it, `host:port`. Empty if the store was removed.
     pub client: String,
@@ -50,8 +50,8 @@ impl Client {
         self.one_shard("SLOT", slot_of(key.as_ref()).into()).await
     }
 
-    /// The shard in front of the one that holds a key, by slots. `None` if there is none, and as in
-    /// [`Client::shard_of`].
+    /// The shard whose slots come just before those of the shard that holds `key`. `None` if there is none, or if it
+    /// has not reported yet (see [`Client::shard_of`]).
     ///
     /// # Errors
     ///
@@ -60,7 +60,7 @@ impl Client {
         self.one_shard("BEFORE", slot_of(key.as_ref()).into()).await
     }
 
-    /// The shard with this id. `None` if there is none, and as in [`Client::shard_of`].
+    /// The shard with this id. `None` if there is none, or if it has not reported yet (see [`Client::shard_of`]).
     ///
     /// # Errors
     ///
@@ -69,7 +69,7 @@ impl Client {
         self.one_shard("SHARD", id).await
     }
 
-    /// The shard that has a slot, and the shards behind it, by slot; at most `limit`. Shards whose leader has not
+    /// Up to `limit` shards in slot order, starting with the one that holds `slot`. Shards whose leader has not
     /// reported yet are missing.
     ///
     /// # Errors

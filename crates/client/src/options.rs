@@ -89,7 +89,7 @@ impl Options {
         self
     }
 
-    /// Logs in as this user; `default` if the cluster has only a password. A login in a URL comes first.
+    /// Logs in as this user; use `default` if the cluster has only a password. A login in a URL takes precedence.
     #[must_use]
     pub fn login(mut self, user: impl Into<Vec<u8>>, password: impl Into<Vec<u8>>) -> Self {
         self.credentials.login = Some(Login {
@@ -99,7 +99,7 @@ impl Options {
         self
     }
 
-    /// Encrypts all connections. The files are read for each, so they can be renewed.
+    /// Encrypts all connections. The files are read for each new connection, so certificates can be rotated.
     #[must_use]
     pub fn tls(mut self, tls: Tls) -> Self {
         self.credentials.tls = Some(tls);

@@ -1,4 +1,4 @@
-//! Ordered keys: the key spaces `raw` and `txn`, which lie apart from each other and from Redis's keys.
+//! Ordered keys: the key spaces `raw` and `txn`, which are separate from each other and from Redis's keys.
 //!
 //! ```no_run
 //! use quorate_client::ordered::Range;

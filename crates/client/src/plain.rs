@@ -158,7 +158,7 @@ impl Client {
         }
     }
 
-    /// Gives up the socket, with the state of TLS if it is encrypted.
+    /// Returns the underlying socket, and its TLS state if it is encrypted.
     pub fn into_socket(self) -> (TcpStream, Option<ClientConnection>) {
         (self.stream, self.tls)
     }
@@ -202,7 +202,7 @@ impl Client {
         self.exchange(args).map_err(|source| self.broken(source))
     }
 
-    /// As [`Client::command`], but for a command that blocks the timeout counts from the end of its own.
+    /// Like [`Client::command`], but extends the timeout by the time for which the command may block.
     pub fn blocking_command(&mut self, args: &[&[u8]]) -> Result<Reply, ClientError> {
         let deadline = Instant::now() + Usage::of(args).blocks.unwrap_or_default() + self.timeout;
         let reply = self.send(args).and_then(|()| self.read(deadline));

@@ -9,27 +9,28 @@ use crate::replies::{count, string, tuple, value};
 use crate::resp::Reply;
 use crate::{Client, Command, Error};
 
-/// For how long a command waits if there is nothing to take or to read.
+/// How long a command blocks if there is nothing to pop or to read.
 ///
-/// A command that waits has a connection of its own, so others go on meanwhile. The client's deadline counts from the end of
-/// the wait. If its node fails, it is repeated on another one: that returns what the first attempt took, or waits anew for the
-/// whole time.
+/// A blocking command gets a dedicated connection, so it does not delay other commands. The client's deadline counts
+/// from the end of the wait. If the node fails, the command is retried on another one, which returns what the first
+/// attempt popped or else waits again for the full time.
 ///
-/// Dropping its future ends the wait, but an element that is taken at that moment is lost. So is one that was taken by a
-/// command that ends with [`Error::Unknown`]. [`Client::pop_and_push`] and the groups of streams keep it.
+/// Dropping the future ends the wait, but an element that is popped at that moment is lost. So is an element popped by
+/// a command that ends with [`Error::Unknown`]. Use [`Client::pop_and_push`] or a stream's consumer group if that is
+/// not acceptable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Wait {
-    /// Not at all.
+    /// Does not block.
     #[default]
     No,
-    /// For this time, and at least a millisecond.
+    /// Blocks for up to this time, and for at least a millisecond.
     For(Duration),
-    /// Until there is something, through any outage.
+    /// Blocks until there is a result, even through outages.
     Forever,
 }
 
 impl Wait {
-    /// As commands have it: 0 is for ever.
+    /// The timeout in milliseconds as Redis takes it, where 0 means forever. `None` if the command does not block.
     pub(crate) fn ms(self) -> Option<u128> {
         match self {
             Self::No => None,
@@ -38,7 +39,7 @@ impl Wait {
         }
     }
 
-    /// A pop of this name, or its form that blocks, and the argument for the timeout.
+    /// Returns the pop command `name`, or its blocking variant together with the timeout argument.
     fn pop(self, name: &str) -> (Command, Option<String>) {
         let seconds = self.ms().map(|ms| format!("{}.{:03}", ms / 1000, ms % 1000));
         let blocks = if seconds.is_some() { "B" } else { "" };
@@ -151,7 +152,7 @@ impl Client {
     }
 }
 
-/// LMPOP or ZMPOP.
+/// Builds LMPOP or ZMPOP, or its blocking variant.
 fn of_first<K: AsRef<[u8]>>(name: &str, keys: impl IntoIterator<Item = K>, end: &str, wait: Wait) -> Command {
     let keys: Vec<K> = keys.into_iter().collect();
     let (command, seconds) = wait.pop(name);

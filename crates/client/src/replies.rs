@@ -1,4 +1,4 @@
-//! Reads replies of the forms that commands have.
+//! Converts RESP replies to Rust values. A reply of the wrong type is an error.
 
 use bytes::Bytes;
 use quorate_client_core::unexpected;

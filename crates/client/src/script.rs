@@ -6,7 +6,7 @@ use std::time::Instant;
 use crate::resp::Reply;
 use crate::{Client, Command, Error};
 
-/// The node's own words. A script that returns another error with this code has run.
+/// The node's exact error for an unknown digest. Any other NOSCRIPT error was returned by a script that did run.
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
 /// A Lua script. It is sent by its digest, and by its text only if the cluster does not know that. It is cheap to clone.
@@ -116,7 +116,8 @@ impl Client {
             .command(&call.by("EVALSHA", call.script.digest.as_bytes()))
             .await
         {
-            // That is the final answer of its number, so no attempt at it can still run. The text is a new write.
+            // NOSCRIPT is the final answer for that write, so no attempt of it can still run. EVAL is sent as a new
+            // write.
             Err(Error::Refused(error)) if error.to_string() == NO_SCRIPT => {
                 let left = self.deadline().saturating_sub(begun.elapsed());
                 self.within(left).command(&call.command()).await

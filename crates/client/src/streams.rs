@@ -1,4 +1,4 @@
-//! Streams and their groups.
+//! The methods of [`Client`] for streams and consumer groups.
 
 use std::fmt;
 use std::ops::{Bound, RangeBounds};
@@ -17,12 +17,12 @@ use crate::{Client, Command, Error, Wait};
 pub struct EntryId {
     /// When the entry was added, in milliseconds since the Unix epoch.
     pub ms: u64,
-    /// Counts within the millisecond.
+    /// The sequence number within that millisecond.
     pub seq: u64,
 }
 
 impl EntryId {
-    /// It is before all entries.
+    /// The id that precedes all entries.
     pub const ZERO: Self = Self { ms: 0, seq: 0 };
 
     fn of(reply: Reply) -> Result<Self, Error> {
@@ -60,7 +60,7 @@ pub struct Consumer {
 }
 
 impl Consumer {
-    /// The consumer of this name in a group of a stream. It comes to exist when it first reads.
+    /// Names a consumer in a group of the stream at `key`. The server creates it when it first reads.
     pub fn new(key: impl AsRef<[u8]>, group: impl AsRef<[u8]>, name: impl AsRef<[u8]>) -> Self {
         Self {
             key: key.as_ref().to_vec(),
@@ -77,7 +77,8 @@ impl Consumer {
     }
 }
 
-/// See [`Error`] for the errors of all methods. Those that take `most` return at most so many entries; 0 counts as 1.
+/// See [`Error`] for the errors of all methods. The argument `most` limits the number of entries returned; 0 counts as
+/// 1.
 #[allow(clippy::missing_errors_doc, reason = "documented once, above")]
 impl Client {
     /// Adds an entry with at least one field, and returns its id.
@@ -201,8 +202,8 @@ impl Client {
             .await
     }
 
-    /// Takes over entries of the group, from an id on, that have been pending for `idle`. Also returns the id from which to
-    /// go on, unless it has looked at all.
+    /// Claims the group's entries that have been pending for at least `idle`, starting at the id `from` (XAUTOCLAIM).
+    /// Also returns the id at which to continue, or `None` if the scan is complete.
     pub async fn group_claim(
         &self,
         consumer: &Consumer,
@@ -222,7 +223,7 @@ impl Client {
         Ok((entries(claimed)?, next))
     }
 
-    /// Tells the group that these entries are done with. Returns how many of them were pending.
+    /// Acknowledges these entries as processed. Returns how many of them were pending.
     pub async fn group_acknowledge(
         &self,
         consumer: &Consumer,

@@ -37,11 +37,11 @@ impl Topic {
 /// A message that was published.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message {
-    /// The topic for which it comes. It comes once for each that it fits.
+    /// The subscribed topic that matched. A message is delivered once for each matching topic.
     pub topic: Topic,
     /// Its channel.
     pub channel: Bytes,
-    /// What it says.
+    /// The published payload.
     pub payload: Bytes,
 }
 
@@ -50,8 +50,8 @@ pub struct Message {
 pub enum Event {
     /// The next message.
     Message(Message),
-    /// The connection was lost, and messages may be missing here. All topics are subscribed to again, so this is the
-    /// moment to read anew whatever the messages keep up to date.
+    /// The connection was lost, and messages may be missing here. All topics have been subscribed to again, so reload
+    /// any state that the messages keep up to date.
     Gap,
 }
 
@@ -79,13 +79,13 @@ pub struct Subscription {
     listener: Option<Listener>,
     /// The node whose connection broke last, and why.
     lost: Option<(Route, String)>,
-    /// What comes before anything that the listener has. `None` is a gap.
+    /// Events to return before reading from the listener again. `None` is a gap.
     ready: VecDeque<Option<Reply>>,
 }
 
 #[allow(clippy::missing_errors_doc, reason = "see `Error`")]
 impl Client {
-    /// Publishes a message, once however often it is sent. Returns the number of subscribers.
+    /// Publishes a message. It is published once, even if the request is retried. Returns the number of subscribers.
     pub async fn publish(&self, channel: impl AsRef<[u8]>, payload: impl AsRef<[u8]>) -> Result<u64, Error> {
         count(
             self.command(&Command::write("PUBLISH").arg(channel).arg(payload))
@@ -142,7 +142,7 @@ impl Subscription {
     /// See [`Error`]. The other topics stay.
     pub async fn add(&mut self, topic: Topic) -> Result<(), Error> {
         match self.change("", &topic).await {
-            // A new connection says why in the terms of all other commands.
+            // Retry on a new connection, so that the error is classified like that of any other command.
             Some(Reply::Error(_)) => drop(self.client.listen(&frame("", [&topic]), None).await?),
             Some(_) => {
                 self.topics.insert(topic);
@@ -166,8 +166,9 @@ impl Subscription {
         }
     }
 
-    /// The node's reply, unless the connection is lost. It is also given up if the future is dropped, since the reply would
-    /// be taken for that to the next command.
+    /// Subscribes (`un` is empty) or unsubscribes (`un` is "UN"), and returns the reply, or `None` if the connection is
+    /// lost. Dropping the future also drops the connection, since the reply would be mistaken for that of the next
+    /// command.
     async fn change(&mut self, un: &str, topic: &Topic) -> Option<Reply> {
         let mut listener = self.listener.take()?;
         match listener.change(&frame(un, [topic])).await {
@@ -204,7 +205,7 @@ impl Subscription {
     }
 }
 
-/// A command for each topic, so that each has one reply, be it an error.
+/// Encodes one command per topic, so that each gets exactly one reply, even if it is an error.
 fn frame<'t>(un: &str, topics: impl IntoIterator<Item = &'t Topic>) -> Frame {
     let mut frame = Frame::default();
     for (at, topic) in topics.into_iter().enumerate() {

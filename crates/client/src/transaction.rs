@@ -1,4 +1,4 @@
-//! Several commands that run as one.
+//! Transactions (MULTI and EXEC).
 
 use std::sync::atomic::Ordering;
 
@@ -10,7 +10,7 @@ use crate::net::Frame;
 use crate::resp::{self, Reply};
 use crate::{Command, Error};
 
-/// These would end the transaction early, or change the connection, which other commands share.
+/// Commands that are refused in a transaction: they would end it early, or change the state of the shared connection.
 const NOT_QUEUED: [&str; 9] = [
     "DISCARD",
     "EXEC",
@@ -49,7 +49,8 @@ impl Client {
             .ok_or_else(|| unexpected(&Reply::Nil))
     }
 
-    /// Runs a transaction, unless one of these keys has changed since it got its mark.
+    /// Runs a transaction. `watched` pairs keys with their marks from WATCHMARK; returns `None` if one of them has
+    /// changed.
     pub(crate) async fn exec(
         &self,
         watched: &[(Bytes, Bytes)],
@@ -91,7 +92,8 @@ impl Client {
         }
     }
 
-    /// A node of version 0.1 refuses MULTI and runs the commands one by one. No node takes LLEN while the cluster has one.
+    /// Checks once that the cluster supports transactions. A node of version 0.1 would refuse MULTI and then run the
+    /// commands one by one. LLEN serves as the probe: no node accepts it while the cluster has a node of that version.
     async fn check_transactions(&self, key: &[u8]) -> Result<(), Error> {
         if self.has_transactions().load(Ordering::Relaxed) {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Transactions that run only if some keys have not changed.
+//! Optimistic concurrency, as with WATCH: transactions that run only if some keys have not changed.
 
 use bytes::Bytes;
 use quorate_client_core::unexpected;
@@ -13,7 +13,7 @@ use crate::{Client, Command, Error};
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Watch {
-    /// Each key with its mark.
+    /// Each key with its mark: an opaque token from WATCHMARK, by which the shard detects later changes.
     keys: Vec<(Bytes, Bytes)>,
 }
 

@@ -1,4 +1,5 @@
-//! The connection to the cluster. One node forwards everything, and another takes its place when it cannot.
+//! The connection to the Quorate cluster. All requests go through one node in proxy mode. After a transient error they
+//! are retried through the next node.
 
 use std::time::{Duration, Instant};
 
@@ -14,24 +15,24 @@ use crate::link::{Link, Trouble, field};
 
 /// How a cluster is reached.
 pub struct Nodes {
-    /// Of some of its nodes. They name the others.
+    /// The addresses of some of its nodes. The others are discovered from these.
     pub addresses: Vec<String>,
-    /// The login and TLS for all.
+    /// The login and TLS settings for all nodes.
     pub common: Endpoint,
     /// How long a node may be silent.
     pub timeout: Duration,
-    /// How long a request is repeated.
+    /// How long a request is retried.
     pub patience: Duration,
 }
 
-/// What decides how things are written to a cluster.
+/// The properties of a cluster that determine how data is written to it.
 #[derive(Clone, PartialEq, Debug, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Shape {
-    /// Empty if the user may not ask for it.
+    /// The cluster's id. Empty if the user lacks permission to read it.
     pub(crate) id: String,
-    /// The database that is spread over the shards, as the node's clients count.
+    /// The number under which clients select the database that is spread over the shards.
     pub(crate) spread: u64,
-    /// The size of the longest command.
+    /// The largest command that the cluster accepts, in bytes.
     pub(crate) bytes_max: usize,
     /// Whether hashes whose fields have deadlines are imported. Older clusters, and imports that an older version has begun,
     /// leave them out.
@@ -40,7 +41,7 @@ pub(crate) struct Shape {
 }
 
 impl Shape {
-    /// What the node's clients call a database of the cluster.
+    /// Converts a database's internal number to the number under which clients select it.
     pub(crate) fn shown(&self, database: u8) -> u64 {
         (u64::from(database) + self.spread) % u64::from(DATABASES)
     }
@@ -62,13 +63,13 @@ pub(crate) struct Cluster {
     pub(crate) timeout: Duration,
     patience: Duration,
     common: Endpoint,
-    /// The first one is asked.
+    /// The known nodes. Requests go to the first.
     nodes: Vec<String>,
     link: Option<Link>,
 }
 
 impl Cluster {
-    /// Asks each endpoint once. Later, trouble is borne for `patience`.
+    /// Connects, trying each endpoint once. Later requests retry transient errors for `Nodes::patience`.
     pub(crate) fn connect(nodes: &Nodes) -> Result<Self, Failure> {
         if nodes.common.database != 0 {
             return Err(Failure::usage(
@@ -113,7 +114,7 @@ impl Cluster {
         } else {
             link.expect("QUORATE MODE proxy")?;
         }
-        // The user may not be allowed to ask for the rest, and can do without.
+        // The remaining information is optional, because the user may lack permission for it.
         match link.info("INFO quorate") {
             Ok(info) => shape.id = field(&info, "cluster_id"),
             Err(Trouble::Lasting(_)) => {}
@@ -134,7 +135,7 @@ impl Cluster {
         Ok((link, shape))
     }
 
-    /// Does `work` until it succeeds, after passing trouble on a new connection to the next node.
+    /// Runs `work`, and retries it through the next node after each transient error, until `patience` runs out.
     pub(crate) fn retry<T>(
         &mut self,
         mut work: impl FnMut(&mut Link) -> Result<T, Trouble>,
@@ -163,7 +164,7 @@ impl Cluster {
         }
         let resolved = resolved_first(&self.nodes, self.timeout).find_map(Result::ok);
         let node = resolved.unwrap_or(&self.nodes[0]).to_owned();
-        // What is wrong with one node need not be wrong with the next.
+        // Treat any failure to connect as transient, since the next node may work.
         let opened = self.open(&node);
         let (link, shape) = opened.map_err(|trouble| Trouble::Passing(Failure::from(trouble).message))?;
         if (&shape.id, shape.spread) != (&self.shape.id, self.shape.spread) {
@@ -176,7 +177,8 @@ impl Cluster {
     }
 }
 
-/// A new cluster has databases and data types a moment after it serves, and an old one when all nodes are upgraded.
+/// Returns a transient error until the cluster supports databases and data types. A new cluster does so shortly after
+/// it starts serving, and an old one once all nodes are upgraded.
 fn has_databases(link: &mut Link) -> Result<(), Trouble> {
     match link.ask(&[b"SELECT", b"1"])? {
         Reply::Error(why) if why.starts_with("ERR DB index") => Err(Trouble::Passing(

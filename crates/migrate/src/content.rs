@@ -12,19 +12,19 @@ use crate::stream::{self, Piece};
 /// The version of Redis's format that is written here. Redis reads it from 5.0 on.
 pub(crate) const RDB_VERSION: u16 = 9;
 
-/// What a part of a key holds.
+/// A value, or a part of one, that can be turned into commands.
 pub(crate) trait Content {
     fn kind(&self) -> Kind;
 
-    /// The encoding in which it is written.
+    /// The RDB type byte with which it is written.
     fn encoding(&self) -> u8 {
         dump::encoding_of(self.kind())
     }
 
-    /// The command that sets a key to it.
+    /// The single command that sets `key` to this value.
     fn whole(&self, key: Bytes, deadline_ms: Option<i64>, replaces: bool) -> Vec<Bytes>;
 
-    /// The commands that add it to a key.
+    /// The commands that add this part to `key`.
     fn add(&self, key: &Bytes) -> Vec<Vec<Bytes>>;
 }
 
@@ -108,7 +108,8 @@ fn add(key: &Bytes, value: &Value) -> Option<Vec<Bytes>> {
                 .collect(),
         ),
         Value::SortedSet(members) => {
-            // This form is the shortest that gives the same number back, and has an exponent where that is shorter.
+            // `{:?}` gives the shortest text that parses back to the same number, with an exponent where that is
+            // shorter.
             let pair = |(member, score): &(Bytes, f64)| [format!("{score:?}").into(), member.clone()];
             ("ZADD", members.iter().flat_map(pair).collect())
         }

@@ -1,10 +1,10 @@
-//! Why the work has stopped.
+//! The error with which an import, export or restore stops.
 
-/// One line for the user, and what kind of trouble it is.
+/// A one-line message for the user, and the kind of error.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {
-    /// It may name a flag that helps.
+    /// The message, which may name a flag that helps.
     pub message: String,
     /// Decides the exit code.
     pub cause: Cause,
@@ -13,9 +13,9 @@ pub struct Failure {
 /// The kinds of [`Failure`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Cause {
-    /// What the user has chosen does not fit together, or does not fit the data.
+    /// The user's options conflict with each other or with the data.
     Usage,
-    /// No node of the cluster has taken the connection.
+    /// No node of the cluster accepted the connection.
     Connection,
     /// It is not known which writes have run.
     UnknownOutcome,

@@ -1,4 +1,4 @@
-//! Reads a file or a socket piece by piece, and knows how far it has come.
+//! A buffered reader for files and sockets that tracks its offset and, optionally, the RDB checksum.
 
 use std::io::{self, BufRead as _, BufReader, ErrorKind, Read};
 
@@ -8,14 +8,14 @@ use quorate_model_redis::commands::dump::{self, Input as _};
 
 const BUFFER_BYTES: usize = 128 << 10;
 
-/// Bytes that may be damaged or end too soon. If a function returns nothing, [`Input::stopped`] says whether they ended.
+/// Input that may be damaged or truncated. When a method returns `None`, [`Input::stopped`] tells which.
 pub(crate) struct Input<R> {
     from: BufReader<R>,
-    /// How many were consumed.
+    /// The number of bytes consumed.
     pub(crate) offset: u64,
-    /// Redis's checksum of those, if it is wanted.
+    /// Redis's checksum of the consumed bytes, if enabled.
     pub(crate) checksum: Option<u64>,
-    /// Why there are no more. The end of a file is `UnexpectedEof`.
+    /// The error that ended the input. The end of a file is `UnexpectedEof`.
     pub(crate) stopped: Option<io::Error>,
 }
 
@@ -101,7 +101,8 @@ impl<R: Read> Input<R> {
 
 impl<R: Read> dump::Input for Input<R> {
     fn take_long(&mut self, count: u64) -> Option<Bytes> {
-        // Room is made as the bytes come. The longest value is never compressed to more than its length.
+        // The buffer grows as bytes arrive, since `count` may be damaged. Compression never makes a value longer than
+        // the limit.
         if count > VALUE_BYTES_MAX {
             return None;
         }

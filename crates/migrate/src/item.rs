@@ -1,4 +1,5 @@
-//! What all sources are read into.
+//! `Item`, the common representation into which all sources are read: parts of keys, commands, function libraries, and
+//! things that cannot be migrated.
 
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -12,7 +13,7 @@ use crate::stream::Piece;
 /// A part of a collection ends once its [`weight`] reaches this. It is half of the smallest `frame_bytes_max`.
 pub(crate) const PART_BYTES: usize = 32 << 10;
 
-/// The most arguments of a command, with room for those that are added here.
+/// The most arguments of a command, leaving a margin for those that the import adds.
 pub(crate) const WORDS_MAX: usize = 1_000_000;
 
 /// About the memory that these strings take, which is more than they take in a command.
@@ -25,14 +26,14 @@ pub(crate) fn weight(strings: usize, bytes: usize) -> usize {
 pub(crate) enum Item {
     Part(Part),
     Stream(Part<Vec<Piece>>),
-    /// Parts of this key may have come, and the last one will not. It may begin again.
+    /// Discard the parts of this key so far: its last part will not come. The key may start again from its first part.
     Abandoned(Key),
     /// The code of a library of functions.
     Library(Bytes),
     Command(Command),
     /// A command that changes nothing.
     Ignored,
-    /// So many commands of an append-only file have made the keys that follow.
+    /// This many commands of an append-only file were replayed to produce the keys that follow.
     Replayed(u64),
     LeftOut(LeftOut),
 }
@@ -57,7 +58,7 @@ impl Key {
 #[derive(PartialEq, Debug)]
 pub(crate) struct Part<V = Value> {
     pub(crate) key: Key,
-    /// Since the Unix epoch.
+    /// When the key expires, in milliseconds since the Unix epoch.
     pub(crate) deadline_ms: Option<i64>,
     pub(crate) value: V,
     pub(crate) is_first: bool,
@@ -69,7 +70,7 @@ pub(crate) struct Part<V = Value> {
 pub(crate) struct Command {
     pub(crate) database: u64,
     pub(crate) place: Place,
-    /// The name is in upper case.
+    /// The command's name in upper case, and its arguments.
     pub(crate) words: Vec<Bytes>,
     /// The positions of the keys among the words.
     pub(crate) keys: Vec<usize>,
@@ -125,7 +126,7 @@ pub(crate) struct LeftOut {
 }
 
 impl LeftOut {
-    /// Something of no database.
+    /// Something that belongs to no database.
     pub(crate) fn other(reason: Reason, what: String) -> Self {
         Self {
             reason,
@@ -134,7 +135,7 @@ impl LeftOut {
         }
     }
 
-    /// Arguments are not quoted: they may be passwords.
+    /// A command that is left out. Only its name is shown, because arguments may be passwords.
     pub(crate) fn command(reason: Reason, database: u64, place: Place, name: &[u8]) -> Self {
         Self {
             reason,
@@ -191,7 +192,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// In words.
+    /// A description for the user.
     pub fn text(self) -> &'static str {
         match self {
             Reason::Stream => "stream",

@@ -1,4 +1,5 @@
-//! Import and export: data from Redis and back. Flags and printing are left to the executable.
+//! Import and export: copies data from Redis into Quorate and back, and restores selected keys from a backup. This
+//! crate is a client of the cluster. Flags and printing are left to the executable.
 //!
 //! ```text
 //! a Redis, an RDB file, commands  -- read/ -->  items  -- plan -->  writes  -- import/ -->  the cluster
@@ -6,19 +7,19 @@
 //! the cluster  -- export/ -->  items  -->  a file,  or  -- plan -->  writes  -->  a Redis
 //! ```
 //!
-//! | module | duty |
+//! | module | purpose |
 //! | --- | --- |
-//! | `item` | what all sources are read into: parts of keys, commands, and what has to be left out |
-//! | `stream`, `stand_ins` | the pieces of a stream, as commands and in Redis's form; its pending entries that are gone |
-//! | `libraries` | libraries of functions |
+//! | `item` | the common representation of all sources: parts of keys, commands, and what must be left out |
+//! | `stream`, `placeholders` | streams as commands and in RDB encoding; pending entries whose entry was deleted |
+//! | `libraries` | function libraries |
 //! | `read` | the sources |
-//! | `plan`, `content` | the writes that put an item into Quorate or Redis |
-//! | `import` | sends them in batches, so that each runs once and in its order, whatever is killed |
-//! | `restore` | sends some keys of a backup to a cluster that serves |
-//! | `export` | reads the cluster, and writes files or to a Redis |
-//! | `input`, `link` | reads files and sockets piece by piece; a connection that takes pipelines |
-//! | `cluster`, `redis` | connections to either side |
-//! | `tally`, `observer`, `failure` | what is counted; what is told meanwhile; why it has stopped |
+//! | `plan`, `content` | turn an item into writes for Quorate or Redis |
+//! | `import` | sends writes in batches, exactly once and in order, and resumes after a crash |
+//! | `restore` | sends selected keys of a backup to a live cluster |
+//! | `export` | reads the cluster, and writes to a file or a Redis |
+//! | `input`, `link` | incremental reading of files and sockets; a pipelined connection |
+//! | `cluster`, `redis` | the connections to Quorate and to Redis |
+//! | `tally`, `observer`, `failure` | counts, progress reports and errors |
 //! | `pace` | the rate limit |
 
 mod cluster;

@@ -1,4 +1,4 @@
-//! Libraries of functions.
+//! Reads and writes Redis function libraries (FUNCTION DUMP and LOAD).
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::link::{Link, Trouble};
 pub(crate) struct Libraries(pub(crate) BTreeMap<String, Bytes>);
 
 impl Libraries {
-    /// Those of a server, or the error with which it refuses to tell.
+    /// Fetches a server's libraries. The inner error is the server's refusal.
     pub(crate) fn ask(link: &mut Link) -> Result<Result<Self, String>, Trouble> {
         let mut all = Self::default();
         match link.ask(&[b"FUNCTION", b"DUMP"])? {
@@ -38,7 +38,7 @@ impl Libraries {
         Some(())
     }
 
-    /// Does what a FUNCTION has done in Redis. Nothing if that is not known.
+    /// Replays a FUNCTION command of an append-only file. Returns `None` if it is unknown or invalid.
     pub(crate) fn replay(&mut self, words: &[Bytes]) -> Option<()> {
         match (&words.get(1)?.to_ascii_uppercase()[..], &words[2..]) {
             (b"FLUSH", _) => self.0.clear(),
@@ -56,7 +56,7 @@ impl Libraries {
     }
 }
 
-/// The code of a library begins with `#!lua name=…`.
+/// Extracts a library's name from its first line, `#!lua name=…`.
 pub(crate) fn name_of(code: &[u8]) -> String {
     let word = code
         .split(u8::is_ascii_whitespace)
@@ -69,7 +69,7 @@ pub(crate) fn name_of(code: &[u8]) -> String {
     unquoted.escape_ascii().to_string()
 }
 
-/// The command that loads one.
+/// The FUNCTION LOAD command for a library.
 pub(crate) fn load(code: Bytes, replaces: bool) -> Vec<Bytes> {
     let words = ["FUNCTION", "LOAD"]
         .into_iter()

@@ -1,7 +1,7 @@
-//! A connection to Quorate or Redis that takes pipelines, and reads long replies piece by piece.
+//! A pipelined connection to Quorate or Redis that reads long replies incrementally.
 //!
-//! The client's decoder needs a whole reply in memory, and that to DUMP may have any size. So it gets the replies of one line,
-//! and strings and arrays are followed here.
+//! The client library's decoder needs a whole reply in memory, but a reply to DUMP can have any size. So that decoder
+//! gets only single-line replies, and bulk strings and arrays are parsed here.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -20,10 +20,10 @@ use crate::item::parse;
 const LINE_BYTES_MAX: usize = 64 << 10;
 const DEPTH_MAX: usize = 16;
 
-/// Why there is no answer.
+/// Why a request failed, and whether to retry it.
 #[derive(Debug)]
 pub(crate) enum Trouble {
-    /// Another connection, or a later attempt, may have one.
+    /// A retry, perhaps on another connection, may succeed.
     Passing(String),
     Lasting(Failure),
 }
@@ -67,14 +67,14 @@ impl<T: Read + Write + Send> Socket for T {}
 
 /// The first line of a reply.
 pub(crate) enum Head {
-    /// So many bytes and a line break follow.
+    /// A bulk string: this many bytes and a line break follow.
     Bulk(u64),
-    /// So many replies follow.
+    /// An array: this many replies follow.
     Array(u64),
     Whole(Reply),
 }
 
-/// It cannot be used after trouble, because replies may be left unread.
+/// A connection. It must not be used after an error, because replies may be left unread.
 pub(crate) struct Link {
     pub(crate) addr: String,
     /// What the server sends. A reply to DUMP is read from here as it comes.
@@ -90,7 +90,8 @@ impl Link {
         Self::open_as(endpoint, None, timeout)
     }
 
-    /// The same. With `certified`, the certificate must be for the host of that address in place of the endpoint's.
+    /// Like [`Link::open`]. If `certified` is given, the certificate is verified against its host instead of the
+    /// endpoint's.
     pub(crate) fn open_as(
         endpoint: &Endpoint,
         certified: Option<&str>,
@@ -156,7 +157,7 @@ impl Link {
         self.reply()
     }
 
-    /// The same for words between spaces, where an error reply is trouble.
+    /// Sends a command given as space-separated words, and turns an error reply into an error.
     pub(crate) fn expect(&mut self, line: &str) -> Result<Reply, Trouble> {
         match self.ask(&Vec::from_iter(line.split(' ').map(str::as_bytes)))? {
             error @ Reply::Error(_) => Err(self.unexpected(line, &error)),
@@ -164,7 +165,7 @@ impl Link {
         }
     }
 
-    /// The fields of INFO.
+    /// Sends an INFO command, and returns its fields.
     pub(crate) fn info(&mut self, line: &str) -> Result<Vec<(String, String)>, Trouble> {
         let text = match self.expect(line)? {
             Reply::Bulk(text) => text,
@@ -192,7 +193,7 @@ impl Link {
         Err(self.unexpected("SCAN", &reply))
     }
 
-    /// Fails if the selected database, which is this one, has a key.
+    /// Fails if the selected database has a key. `database` is its number, for the message.
     pub(crate) fn check_empty(&mut self, database: u64) -> Result<(), Trouble> {
         let mut cursor = Some("0".to_owned());
         while let Some(at) = cursor {
@@ -245,7 +246,7 @@ impl Link {
         })
     }
 
-    /// The bytes behind a [`Head::Bulk`].
+    /// Reads the bytes that follow a [`Head::Bulk`].
     pub(crate) fn body(&mut self, length: u64) -> Result<Bytes, Trouble> {
         let body = self.reader.from.take_long(length);
         let body = body.filter(|_| self.reader.from.line_break().is_some());
@@ -277,7 +278,7 @@ impl Link {
         })
     }
 
-    /// The trouble that an error means, or a reply of the wrong form.
+    /// Converts an error reply, or a reply of the wrong type, into an error.
     pub(crate) fn unexpected(&self, command: &str, reply: &Reply) -> Trouble {
         let said = |what: &str| format!("{} answers {command} with: {what}", self.addr);
         match reply {
@@ -288,7 +289,7 @@ impl Link {
     }
 }
 
-/// Empty unless the reply is a string.
+/// The text of a string reply. Empty for any other reply.
 pub(crate) fn text_of(reply: &Reply) -> String {
     match reply {
         Reply::Simple(text) => text.clone(),
@@ -303,7 +304,7 @@ pub(crate) fn field(info: &[(String, String)], name: &str) -> String {
     found.map(|(_, value)| value.clone()).unwrap_or_default()
 }
 
-/// The databases that have keys by [`Link::info`], each with their number.
+/// The non-empty databases in the result of [`Link::info`], each with its number of keys.
 pub(crate) fn databases(info: &[(String, String)]) -> Vec<(u64, u64)> {
     let database = |(name, value): &(String, String)| {
         let keys = value.strip_prefix("keys=")?.split(',').next()?;

@@ -1,6 +1,6 @@
-//! What the user is told while the work goes on.
+//! Callbacks for progress and warnings.
 
-/// Is called from the thread that reads as well as from the one that writes.
+/// Receives progress and warnings. It is called from both the reading and the writing thread.
 pub trait Observer: Send + Sync {
     /// How far the work has come. It begins anew with each pass over a source.
     fn progress(&self, progress: Progress, message: String);
@@ -15,8 +15,8 @@ pub trait Observer: Send + Sync {
 /// How much of a source was read, in bytes or keys.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Progress {
-    /// So far.
+    /// The amount read so far.
     pub done: u64,
-    /// At the end, if that is known.
+    /// The total amount, if known.
     pub all: Option<u64>,
 }

@@ -1,11 +1,11 @@
-//! The rate limit.
+//! A rate limiter that sleeps between batches.
 
 use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
 pub(crate) struct Pace {
     rate: Option<NonZeroU32>,
-    /// When what was done so far is within the rate.
+    /// The earliest time at which the next batch may start.
     due: Instant,
 }
 
@@ -17,7 +17,7 @@ impl Pace {
         }
     }
 
-    /// Waits until so many writes or keys are within the rate. Time that was lost is not made up for.
+    /// Sleeps until the previous batch is within the rate, then accounts for `count` more. Unused time is not saved up.
     pub(crate) fn wait(&mut self, count: usize) {
         if let Some(rate) = self.rate {
             std::thread::sleep(self.due.saturating_duration_since(Instant::now()));

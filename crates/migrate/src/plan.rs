@@ -1,7 +1,7 @@
 //! The writes that put an item into Quorate or Redis, and what their replies mean.
 //!
-//! A small value is one write. A large collection is built under another name in the same slot, and renamed with its
-//! last part. So nobody sees half of it, and it replaces a key or yields to one as a whole.
+//! A small value is one write. A large collection is built under a temporary name in the same slot, and renamed after
+//! its last part. So clients never see half of it, and an existing key is either kept or replaced atomically.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -18,7 +18,7 @@ use crate::item::{Command, Item, LeftOut, Part, Place, Reason, Subject, has_pass
 use crate::libraries;
 use crate::tally::{Outcome, Type};
 
-/// How the name begins under which a large collection is built. [`Planner::run`] follows.
+/// The prefix of the temporary names under which large collections are built. [`Planner::run`] follows it.
 pub(crate) const UNFINISHED: &str = "quorate-unfinished:";
 
 /// What happens to a key that is there already.
@@ -30,14 +30,14 @@ pub enum Existing {
     Replace,
 }
 
-/// What the user has chosen.
+/// The user's choice of databases, and of what happens to existing keys.
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Choices {
-    /// `None`: there were no keys at the beginning.
+    /// What happens to existing keys. `None` if the target was empty at the start.
     pub existing: Option<Existing>,
-    /// Only this database of the source.
+    /// If set, only this database of the source is copied.
     pub database: Option<u64>,
-    /// Where that goes.
+    /// If set, the keys go into this database of the target.
     pub into: Option<u64>,
 }
 
@@ -59,10 +59,10 @@ pub(crate) enum Purpose {
     Key(Type),
     Command(Place),
     Library {
-        /// It is no error if one of its name is there.
+        /// Whether it is acceptable that a library of this name exists already.
         may_exist: bool,
     },
-    /// Nothing: another write is counted for the item.
+    /// An intermediate write, which is not counted.
     Step,
 }
 
@@ -84,13 +84,13 @@ impl Write {
         self.words.iter().map(|word| &word[..]).collect()
     }
 
-    /// At least what it counts for in a transaction, where keys count twice. A short element counts for more, since it
-    /// costs a node time.
+    /// An upper bound on the write's size in a transaction, where keys count twice. Each argument also has a fixed
+    /// cost, for the node's processing time.
     pub(crate) fn bytes(&self) -> usize {
         self.words.iter().map(|word| 2 * word.len() + 64).sum()
     }
 
-    /// What became of its item, or the error that refused it.
+    /// Interprets the reply: the item's outcome, or the error that refused it.
     pub(crate) fn outcome<'r>(&self, reply: &'r Reply) -> Result<Option<Outcome>, &'r str> {
         Ok(Some(match (self.purpose, reply) {
             (Purpose::Key(_), Reply::Nil | Reply::Int(0)) => Outcome::Kept,
@@ -126,11 +126,11 @@ impl Write {
     }
 }
 
-/// What an item comes to.
+/// The writes for one item, or its outcome if it needs none.
 #[derive(Default, Debug)]
 pub(crate) struct Plan {
     pub(crate) writes: Vec<Write>,
-    /// If no write will tell it.
+    /// The outcome, if it does not depend on a write's reply.
     pub(crate) outcome: Option<Outcome>,
     pub(crate) left_out: Option<LeftOut>,
 }
@@ -148,7 +148,7 @@ pub(crate) struct Planner {
     pub(crate) choices: Choices,
     /// The database whose transactions cannot have several slots.
     pub(crate) spread: Option<u64>,
-    /// Sets the names of unfinished collections apart from those of other runs.
+    /// Makes the temporary names of collections unique to this run.
     pub(crate) run: u64,
 }
 
@@ -315,7 +315,7 @@ impl Planner {
             .collect()
     }
 
-    /// Gives that its deadline and its name.
+    /// Sets the deadline of a completed collection, and renames it to its final name.
     pub(crate) fn finish(&self, database: u64, part: &Part<impl Content>) -> Vec<Write> {
         let (name, unfinished) = (&part.key.name, self.unfinished(&part.key.name));
         let deadline = part.deadline_ms.map(|at_ms| expire(&unfinished, at_ms));
@@ -327,14 +327,14 @@ impl Planner {
         writes
     }
 
-    /// Nothing if its keys cannot be changed together.
+    /// Plans a command. Returns `None` if its keys are in several slots and it cannot be split.
     fn command(&self, database: u64, command: &Command) -> Option<Vec<Write>> {
         let Command { words, keys, .. } = command;
         let mut write = Write {
             database,
             slot: keys.first().map_or(0, |at| self.slot(database, &words[*at])),
             purpose: Purpose::Command(command.place),
-            // Those of several keys are sent in a transaction, where no command blocks.
+            // `Reach::Keys` is sent in a transaction, which also keeps a blocking command from blocking.
             reach: if keys.len() == 1 && !blocks(words) {
                 Reach::Key
             } else {
@@ -386,7 +386,7 @@ impl Planner {
     }
 }
 
-/// The key of a write that is made here.
+/// The key of a write that this crate generated.
 fn key_of(words: &[Bytes]) -> &Bytes {
     &words[if words[0] == "XGROUP" { 2 } else { 1 }]
 }

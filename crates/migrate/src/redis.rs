@@ -1,4 +1,4 @@
-//! How a Redis is reached.
+//! The connection to a Redis server, with advice for common login and TLS errors.
 
 use std::time::Duration;
 
@@ -25,7 +25,8 @@ impl Server {
         Self::open_as(endpoint, None)
     }
 
-    /// Another node of the endpoint's cluster. Some services list IP addresses, and have certificates for the URL's name.
+    /// Connects to another node of the endpoint's Redis Cluster. Some hosted services list IP addresses but have
+    /// certificates for the URL's host name, so that name is tried too.
     pub(crate) fn open_member(endpoint: &Endpoint, addr: &str) -> Result<Self, Failure> {
         let member = endpoint.at(addr);
         let is_ip = matches!(quorate_tls::server_name(addr), Ok(ServerName::IpAddress(_)));

@@ -1,10 +1,11 @@
-//! Restores some keys of a backup into a cluster that has others and serves them.
+//! Restores selected keys of a backup into a live cluster.
 //!
-//! Unlike an import it keeps no state. Each key is written as a whole or not at all, so an interrupted run is repeated from its
-//! beginning, which is right whatever clients have done in between.
+//! Unlike an import, it keeps no state file. Each key is written atomically, so an interrupted run is simply repeated
+//! from the start, whatever clients have done in between.
 //!
-//! Clients may also flush the database while a large collection is being built. So that has a deadline, and each step begins by
-//! taking it away: if there is none, the earlier parts are gone. The deadline also removes what an abandoned run has left.
+//! A client may flush the database while a large collection is being built under its temporary name. To detect that,
+//! the temporary key has a deadline, and each step begins with PERSIST: if there was no deadline to remove, the earlier
+//! parts are gone. The deadline also cleans up after an abandoned run.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, RandomState};
@@ -43,11 +44,11 @@ pub struct Restore<'a> {
     pub patterns: Vec<Vec<u8>>,
     /// The most bytes a second.
     pub rate: Option<NonZeroU32>,
-    /// Hears how it goes.
+    /// Receives progress and warnings.
     pub observer: &'a dyn Observer,
 }
 
-/// What a first pass over a backup has found. Only with this can it be written.
+/// The result of a first, read-only pass over a backup. [`Restore::write`] requires it.
 pub struct Survey {
     /// The counts if none of the keys is in the cluster.
     pub tally: Tally,
@@ -118,7 +119,8 @@ impl Restore<'_> {
     /// If it has stopped. Some keys may be restored then, each of them whole.
     pub fn write(&self, survey: Survey, pages: impl Iterator<Item = Page>) -> Result<Tally, Failure> {
         let shape = survey.cluster.shape.clone();
-        // Runs of the same command share the upper half, by which one finds what another has left.
+        // The upper half of the run id is derived from the arguments, so that a rerun finds the temporary keys of an
+        // earlier run.
         let command = checksum(
             0,
             format!("{:?} {:?}", self.choices.database, self.patterns).as_bytes(),
@@ -174,7 +176,8 @@ impl Restore<'_> {
         writer.send()
     }
 
-    /// Hands over the items of the chosen keys. Returns how many more have expired.
+    /// Passes the items of the selected keys to `take`. Returns the number of selected keys that were skipped as
+    /// expired.
     fn each_item(
         &self,
         shape: &Shape,
@@ -218,18 +221,19 @@ struct Writer<'a> {
     /// How many writes the last batch had.
     sent: usize,
     batch: Vec<Write>,
-    /// Of the batch.
+    /// The size of `batch`.
     bytes: usize,
     bytes_max: usize,
     pace: Pace,
     tally: Tally,
-    /// How many are expected.
+    /// The number of keys to restore, for the progress display.
     keys: u64,
     observer: &'a dyn Observer,
 }
 
 impl Writer<'_> {
-    /// Removes what earlier runs of the same command have left. One that is still running notices that, and stops.
+    /// Deletes the temporary keys of earlier runs of the same command. A run that is still active notices this, and
+    /// stops.
     fn remove_unfinished(&mut self, database: u64) -> Result<(), Failure> {
         let prefix = format!("{UNFINISHED}{:08x}", self.planner.run >> 32);
         let mut cursor = Some("0".to_owned());
@@ -268,7 +272,7 @@ impl Writer<'_> {
     fn part(&mut self, part: &Part<impl Content>) -> Result<(), Failure> {
         let database = self.planner.choices.into.unwrap_or(part.key.database);
         let name = self.planner.unfinished(&part.key.name);
-        // A hash would be gone if all its fields so far expired. So it has one more until it is whole.
+        // A hash disappears if all its fields expire, so add a field without a deadline until it is complete.
         let is_hash = part.value.kind() == quorate_model_redis::Kind::Hash;
         let [anchor, release] = [
             vec!["HSET".into(), name.clone(), name.clone(), Bytes::new()],
@@ -289,7 +293,7 @@ impl Writer<'_> {
         writes.push(renew);
         self.push(writes)?;
         if part.is_last {
-            // It gets its name only when all parts are known to be in it.
+            // Check the replies to all parts before renaming the collection.
             self.send()?;
             self.push(
                 [
@@ -303,7 +307,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// They go into one batch, so those of one slot are one transaction.
+    /// Adds writes to the same batch, so that those of one slot run as one transaction.
     fn push(&mut self, mut writes: Vec<Write>) -> Result<(), Failure> {
         let bytes: usize = writes.iter().map(Write::bytes).sum();
         if self.batch.len() >= ITEMS_MAX || self.bytes + bytes > self.bytes_max {

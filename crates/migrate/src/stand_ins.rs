@@ -1,7 +1,8 @@
-//! Keeps the pending entries whose entry is gone, in a stream that is written as commands.
+//! Preserves pending entries whose stream entry was deleted, when a stream is written as commands.
 //!
-//! Only an entry that exists can be made pending, and entries can only be added in their order. So the stream is held until
-//! its groups are known, gets a stand-in for each such entry, and loses them again at the end.
+//! XCLAIM can make only an existing entry pending, and XADD can add entries only in order. So the stream is buffered
+//! until its groups are known. Then a placeholder entry is inserted for each deleted pending entry, and removed again
+//! at the end.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, BufWriter, Seek as _, Write as _};
@@ -15,12 +16,12 @@ use crate::input::Input;
 use crate::item::{Item, Part};
 use crate::stream::{Counters, Id, Piece};
 
-/// More than this waits in a temporary file.
+/// The most bytes that are buffered in memory. The rest goes to a temporary file.
 const HELD_BYTES_MAX: usize = 16 << 20;
 
 type Pieces = Box<dyn Iterator<Item = io::Result<Piece>> + Send>;
 
-/// Items pass through it.
+/// A filter that adds placeholder entries to streams, and passes all other items through.
 #[derive(Default)]
 pub(crate) struct StandIns {
     /// Whether a stream of one part is written as commands too, and not by RESTORE.
@@ -38,7 +39,8 @@ impl StandIns {
         }
     }
 
-    /// Returns the item, unless it is held. Call [`StandIns::pop`] until it has nothing, before the next one.
+    /// Returns the item, unless it is buffered. Call [`StandIns::pop`] until it returns `None` before pushing the next
+    /// item.
     pub(crate) fn push(&mut self, item: Item) -> Result<Option<Item>, Failure> {
         let held = self.held.take();
         let mut part = match item {
@@ -59,7 +61,7 @@ impl StandIns {
         Ok(None)
     }
 
-    /// The next part of a stream that has come whole.
+    /// The next part of a stream that has been buffered completely.
     pub(crate) fn pop(&mut self) -> Result<Option<Item>, Failure> {
         let Some((mut part, mut pieces)) = self.ready.take() else {
             return Ok(None);
@@ -93,11 +95,11 @@ fn failed(error: io::Error) -> Failure {
 #[derive(Default)]
 struct Held {
     entries: Spool,
-    /// Those of the entries, alone.
+    /// The ids of the entries.
     ids: Spool,
     first_id: Option<Id>,
     counters: Counters,
-    /// With their consumers.
+    /// The groups and their consumers.
     groups: Vec<Piece>,
     pending: Spool,
     pending_ids: BTreeSet<Id>,

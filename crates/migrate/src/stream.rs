@@ -1,4 +1,4 @@
-//! The pieces in which a stream is moved: as commands, and in Redis's form.
+//! Represents a stream as a sequence of pieces, and encodes them as commands or in the RDB format.
 
 use std::collections::BTreeMap;
 use std::io::{self, Cursor, Read, Seek, Write};
@@ -11,13 +11,13 @@ use crate::item::{PART_BYTES, parse};
 
 /// The first version of Redis's format with all counters of a stream: that of Redis 7.0.
 const RDB_VERSION: u16 = 10;
-/// What a piece's commands take besides its strings: their names, options and numbers, and an unfinished key's name.
+/// The overhead of a piece's commands: names, options, numbers and the temporary key.
 const COMMAND_BYTES: usize = 320;
-/// A node of Redis's form ends with so many entries or bytes.
+/// The most entries and bytes in one node of an RDB-encoded stream.
 const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4096;
 
-/// Milliseconds in the upper half, and a number in the lower one.
+/// An entry id: milliseconds in the upper 64 bits, and the sequence number in the lower.
 pub(crate) type Id = u128;
 
 pub(crate) fn id_text(id: Id) -> Bytes {
@@ -32,7 +32,7 @@ pub(crate) fn parse_id(text: &[u8]) -> Option<Id> {
 /// A stream is its entries in their order, its counters, and then each group, followed by what belongs to it.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum Piece {
-    /// With its names and values in turn.
+    /// An entry, with alternating field names and values.
     Entry(Id, Vec<Bytes>),
     Counters(Counters),
     Group {
@@ -70,7 +70,7 @@ pub(crate) struct Counters {
 }
 
 impl Piece {
-    /// At least what its commands count for in a transaction.
+    /// An upper bound on the size of the piece's commands in a transaction.
     pub(crate) fn bytes(&self) -> usize {
         COMMAND_BYTES
             + match self {
@@ -87,7 +87,7 @@ impl Piece {
             }
     }
 
-    /// Whether a part of so many bytes has room for it. An empty one has.
+    /// Whether the piece fits into a part that already has `bytes` bytes. Any piece fits into an empty part.
     pub(crate) fn fits_behind(&self, bytes: usize) -> bool {
         bytes == 0 || bytes + self.bytes() <= PART_BYTES
     }
@@ -109,7 +109,7 @@ impl Piece {
         }
     }
 
-    /// No command sets when a consumer was seen.
+    /// The commands that add this piece to `key`. A consumer's last-seen time is lost, because no command sets it.
     pub(crate) fn commands(&self, key: &Bytes) -> Vec<Vec<Bytes>> {
         // Each `?` stands for the next of `values`.
         let command = |form: &'static str, values: &[&Bytes]| -> Vec<Bytes> {
@@ -137,7 +137,7 @@ impl Piece {
                 let set = command("XSETID ? ? ENTRIESADDED ? MAXDELETEDID ?", &values);
                 create.into_iter().chain([set]).collect()
             }
-            // A trim leaves no trace in the counters.
+            // Prefer XTRIM, which unlike XDEL does not change the stream's highest deleted id.
             Self::Gone { id, is_oldest: true } => vec![command("XTRIM ? MINID ?", &[&id_text(id + 1)])],
             Self::Gone { id, .. } => vec![command("XDEL ? ?", &[&id_text(*id)])],
             Self::Group { name, last_id, read } => {
@@ -175,7 +175,7 @@ pub(crate) fn payload(pieces: &[Piece]) -> Vec<u8> {
     dump::seal(payload, RDB_VERSION)
 }
 
-/// Writes a stream in Redis's form. That has the numbers of nodes and groups in front of them, so both wait in an `S`.
+/// Writes a stream in the RDB format. The counts of nodes and groups precede them, so both are buffered in an `S`.
 pub(crate) struct StreamEncoder<S> {
     nodes: (S, u64),
     groups: (S, u64),
@@ -241,7 +241,7 @@ impl<S: Read + Write + Seek> StreamEncoder<S> {
                     pending.extend(id.to_be_bytes().into_iter().chain(at_ms.to_le_bytes()));
                     put_length(pending, *deliveries);
                     *count += 1;
-                    // In a cluster that serves, it may have come to exist after the consumers were listed.
+                    // In a live cluster, the consumer may have been created after the consumers were listed.
                     let owner = group
                         .consumers
                         .entry(consumer.clone())

@@ -1,4 +1,4 @@
-//! What is counted.
+//! The counts that an import, export or restore reports.
 
 use std::collections::BTreeMap;
 
@@ -52,12 +52,12 @@ pub(crate) enum Outcome {
 pub struct Tally {
     /// Keys that were written.
     pub keys: u64,
-    /// The same by type.
+    /// Keys that were written, by type.
     pub types: BTreeMap<Type, u64>,
     /// Libraries of functions that were loaded.
     #[serde(default)]
     pub libraries: u64,
-    /// Those that were there already, and stay as they were.
+    /// Function libraries that existed already and were kept.
     #[serde(default)]
     pub libraries_kept: u64,
     /// Commands that were run or replayed.

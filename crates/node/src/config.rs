@@ -1,4 +1,4 @@
-//! A member's settings.
+//! The settings of one member of a group.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +10,16 @@ use crate::NodeId;
 /// How a member starts, and what it expects in its data directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Start {
-    /// The group begins with these voters, and this member is one of them. Give all of them the same list. If the
-    /// directory already has the member, it is opened as it is, so later starts can use the same setting. Do not use it
-    /// after a disk was lost: the member's id is then used up (P7).
+    /// Founds a new group with these voters, which must include this member. Give all of them the same list. If the
+    /// directory already holds the member, it is opened as it is, so restarts can use the same setting. Do not use this
+    /// after a disk was lost: the member's id must not be reused (P7).
     Bootstrap {
         /// The first voters and where each listens, `host:port`.
         voters: BTreeMap<NodeId, String>,
     },
-    /// A member with an empty directory waits until a leader adds it.
+    /// Joins an existing group: the member starts with an empty directory, and waits until the leader adds it.
     Join,
-    /// The member exists already. An empty directory is refused.
+    /// Restarts an existing member. An empty directory is refused.
     Resume,
 }
 
@@ -34,9 +34,9 @@ pub struct Config {
     pub id: NodeId,
     /// How the member starts.
     pub start: Start,
-    /// Microseconds of one tick, at least 1,000. All other times of Raft are counted in ticks.
+    /// The length of a tick in microseconds, at least 1,000. Raft's timeouts are counted in ticks.
     pub tick_us: u64,
-    /// Ticks between two heartbeats of a leader without commands.
+    /// Ticks between a leader's heartbeats.
     pub heartbeat_ticks: u32,
     /// Ticks without a leader after which a member campaigns, randomized in `[T, 2T)`. Must be more than
     /// `heartbeat_ticks`.
@@ -55,20 +55,21 @@ pub struct Config {
     pub max_snapshot_bytes: u64,
     /// Bytes of each chunk in which a snapshot is sent.
     pub snapshot_chunk_bytes: usize,
-    /// Bytes of log kept behind the newest snapshot, so that a follower that lags a little needs no snapshot.
+    /// Bytes of log entries that are kept although the newest snapshot covers them, so that a slightly lagging follower
+    /// needs no snapshot.
     pub log_keep_bytes: u64,
     /// Microseconds after which a read barrier, a transfer or a membership change fails.
     pub request_timeout_us: u64,
-    /// The files of the log.
+    /// The size and reuse of the log's segment files.
     pub log: LogFiles,
 }
 
-/// The files of the log.
+/// Settings for the segment files of the Raft log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogFiles {
-    /// Bytes of one file.
+    /// The size of one segment file in bytes.
     pub segment_bytes: u64,
-    /// Empty files kept for reuse.
+    /// The most obsolete segment files that are kept for reuse.
     pub recycled_segments_max: usize,
 }
 
@@ -81,7 +82,7 @@ impl LogFiles {
     }
 }
 
-/// The most bytes of a frame, less some room for what surrounds the commands.
+/// The transport's frame limit, minus an allowance for the message's other fields.
 const MESSAGE_BYTES_MAX: u64 = (quorate_transport::FRAME_BYTES_MAX_DEFAULT - (1 << 16)) as u64;
 
 impl Config {

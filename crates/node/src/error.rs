@@ -64,10 +64,10 @@ pub enum ChangeError {
     /// The change is invalid. Not applied.
     #[error("{0}")]
     Invalid(String),
-    /// Leadership was lost before the change was committed. Not applied.
+    /// Leadership was lost, and another leader's entry replaced the change. Not applied.
     #[error("another leader's entry took its place")]
     NotApplied,
-    /// The change was not in effect in time, or a snapshot replaced its entry, or the member was removed.
+    /// The change may or may not take effect: it timed out, a snapshot replaced its entry, or this member was removed.
     #[error("the outcome is unknown: {0}")]
     Unknown(&'static str),
     /// The member is stopped.
@@ -123,7 +123,7 @@ pub enum SnapshotError {
         /// The last command delivered.
         applied: CommandIndex,
     },
-    /// It is too long.
+    /// The snapshot is too large.
     #[error("snapshot of {bytes} bytes, the most is {max}")]
     TooLong {
         /// Its length.
@@ -140,7 +140,7 @@ pub enum SnapshotError {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
-    /// The device failed.
+    /// An I/O operation failed.
     #[error("{file}: {source}")]
     Io {
         /// The file.
@@ -233,7 +233,7 @@ pub enum SpawnError {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FatalError {
-    /// Going on could lose committed commands.
+    /// Raft reported a fatal error. Continuing could lose committed commands.
     #[error("member {id} in term {term}: {source}")]
     Core {
         /// The member.

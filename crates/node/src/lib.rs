@@ -1,7 +1,6 @@
 //! A replicated log to embed in a program. Every member of a group gets the same commands in the same order, over real
 //! sockets and files. The log survives the crash of any minority of the members at a time, and of all at once.
-//!
-//! There are two levels:
+//! To *start* a command is to propose it to the group. There are two levels of interface:
 //!
 //! - [`Node::spawn`] starts a member and returns a [`Handle`], with which you start commands, and an [`AppliedStream`],
 //!   from which you apply them.
@@ -48,7 +47,7 @@
 //! # What it guarantees
 //!
 //! - **Order.** All members get the same commands with the same [`CommandIndex`]: 1, 2, 3, … without gaps. After each
-//!   start a member delivers the newest snapshot, if there is one, and then the commands behind it. It does not
+//!   start a member delivers the newest snapshot, if there is one, and then the commands after it. It does not
 //!   remember what the application had before, so the application starts with an empty state.
 //! - **Durability.** A command is delivered only once a majority of the voters has synced it to disk. After that it is
 //!   never lost: not by `kill -9`, by power loss, or when a minority of the disks is lost for ever. After a failed sync
@@ -64,9 +63,9 @@
 //! A command may run twice: if its outcome is unknown and you start it again, both copies may be applied. To prevent
 //! that, put an id into the command and have your state machine remember it.
 //!
-//! # How a command ends
+//! # The outcome of a command
 //!
-//! [`Handle::start`] returns once the command is in the leader's log. How it ends follows from what [`AppliedStream`]
+//! [`Handle::start`] returns once the command is in the leader's log. Its outcome follows from what [`AppliedStream`]
 //! delivers (rule O1):
 //!
 //! | you see | it is |
@@ -77,7 +76,7 @@
 //! | [`Applied::Snapshot`] at or past its index; the end of the stream; nothing for too long | unknown |
 //!
 //! A change of leadership alone decides nothing, because a majority may have the command already. [`Replica`] finds out
-//! how each command ended, and [`Replicated::submit`] waits for that.
+//! each command's outcome, and [`Replicated::submit`] waits for that.
 //!
 //! # Errors
 //!
@@ -94,7 +93,7 @@
 //!   because the member may have acknowledged them (P3). Remove the member and add one with a new id and an empty
 //!   directory.
 //!
-//! # Times
+//! # Timeouts
 //!
 //! Times are counted in ticks ([`Config::tick_us`]). A heartbeat interval should be a few ticks, and an election
 //! timeout at least five heartbeat intervals. It must also be much longer than a round trip and the slowest sync that
@@ -123,13 +122,13 @@
 //! - **Snapshots with the wrong index.** If another thread serializes the state, give [`Handle::snapshot`] the index of
 //!   the last command that is in the bytes, not the newest one.
 //! - **Copying a data directory,** or restoring an old one. The member then forgets votes and entries that it has
-//!   acknowledged. Two members with one id are refused as far as they can be told apart.
+//!   acknowledged. Peers refuse a second member with the same id only if its incarnation differs.
 //! - **An even number of voters.** Four survive one failure, like three.
 //!
-//! # Inside
+//! # Internals
 //!
 //! `machine` is deterministic: inputs and the time go in, effects come out. It hosts a [`quorate_member::Member`],
-//! which keeps the rules of consensus. `durable` has the Raft log and the snapshot file, above the `Disk` of
+//! which enforces the rules of Raft. `durable` has the Raft log and the snapshot file, above the `Disk` of
 //! `quorate_storage`. `driver` runs both with two threads, one for sockets and the machine and one for the disk, so
 //! that a slow sync delays no heartbeat. [`sim`] runs both on virtual time.
 //!

@@ -1,4 +1,4 @@
-//! The bytes that this crate adds to a snapshot and to a membership change: little-endian, behind a version byte.
+//! The encoding of what this crate adds to snapshots and membership changes. Integers are little-endian.
 //!
 //! ```text
 //! snapshot   version u8 | commands u64 | addresses | removed u32, id u64 ... | the application's bytes
@@ -20,7 +20,7 @@ const VERSION: u8 = 1;
 pub(crate) struct AddressBook {
     /// Where members listen.
     pub(crate) addresses: BTreeMap<NodeId, String>,
-    /// Removed members, whose ids are used up (M3).
+    /// Removed members, whose ids must not be reused (M3).
     pub(crate) removed: BTreeSet<NodeId>,
 }
 
@@ -56,7 +56,7 @@ impl SnapshotBody {
         body.map_err(|reason| FatalError::Data(format!("snapshot at {at}: {reason}")))
     }
 
-    /// The item that the application gets. `term` is that of the snapshot.
+    /// Converts the snapshot, whose last entry has `term`, into an item for the application.
     pub(crate) fn for_application(self, term: Term) -> Applied {
         Applied::Snapshot {
             index: CommandIndex(self.commands),

@@ -1,18 +1,19 @@
-//! Numbers the commands in the log, which also has entries that are not commands.
+//! Maps Raft log indexes to command indexes. The application sees commands numbered without gaps, but the log also has
+//! entries that are not commands.
 
 use std::collections::VecDeque;
 
 use quorate_raft::{Entry, Index, Payload, Term};
 
-/// Counts the commands behind the newest snapshot. Nearly all entries are commands, so it remembers the others: each
-/// leader's first entry, and membership changes.
+/// Counts the commands after the newest snapshot. Nearly all entries are commands, so only the exceptions are stored:
+/// each leader's first entry, and membership changes.
 #[derive(Debug)]
 pub(crate) struct Numbers {
     /// The position of the newest snapshot, and how many commands there are up to it.
     snapshot: (Index, u64),
     /// The last entry in the log.
     last: Index,
-    /// Entries behind the snapshot that are not commands.
+    /// The indexes of the entries after the snapshot that are not commands.
     others: VecDeque<Index>,
     /// Commands that were proposed but are not in the log yet, with the numbers that callers got.
     promised: Vec<(Index, Term, u64)>,
@@ -23,7 +24,7 @@ fn is_command(entry: &Entry) -> bool {
 }
 
 impl Numbers {
-    /// Starts behind a snapshot at `index` that covers `commands` commands.
+    /// Starts counting after a snapshot at `index` that covers `commands` commands.
     pub(crate) fn new(index: Index, commands: u64) -> Self {
         Self {
             snapshot: (index, commands),
@@ -63,8 +64,8 @@ impl Numbers {
         number
     }
 
-    /// Notes entries that are appended to the log. They replace what it has from the first of them on. They include the
-    /// commands that were proposed, unless another leader's entries take their place.
+    /// Records entries that are appended to the log, replacing any from their first index on. Asserts that each
+    /// proposed command among them has the number that its caller was given.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
             self.others
@@ -84,7 +85,7 @@ impl Numbers {
         }
     }
 
-    /// Moves the snapshot on to `index`, which is in the log.
+    /// Records a new snapshot at `index`, which must be in the log.
     pub(crate) fn snapshot_moved(&mut self, index: Index) {
         self.snapshot = (index, self.through(index));
         self.others
@@ -96,7 +97,7 @@ impl Numbers {
 mod tests {
     use super::*;
 
-    /// Behind 10 commands at 12: a command, an empty entry, two commands.
+    /// A snapshot of 10 commands at index 12, followed by a command, an empty entry and two commands.
     fn numbers() -> Numbers {
         let mut numbers = Numbers::new(Index(12), 10);
         numbers.append(&entries(13, [&b"a"[..], b"", b"b", b"c"]));

@@ -78,13 +78,13 @@ impl<S: StateMachine, W> Replica<S, W> {
         self.applied
     }
 
-    /// Adds a waiter for a command that was started here. Call it before [`Replica::take`] gets anything that was
-    /// delivered after the start.
+    /// Registers a waiter for a command that was started on this member. Call it before passing [`Replica::take`] any
+    /// item that was delivered after the start.
     pub fn wait(&mut self, started: Started, waiter: W) {
         self.waiting.insert((started.index, started.term), waiter);
     }
 
-    /// Takes an item of the stream. Returns the waiters whose commands it decides.
+    /// Applies an item of the stream. Returns the waiters whose outcome is now known.
     pub fn take(&mut self, item: Applied) -> Vec<Decided<S, W>> {
         let mut done = Vec::new();
         let term = match item {
@@ -129,7 +129,7 @@ impl<S: StateMachine, W> Replica<S, W> {
         done
     }
 
-    /// Takes all waiters. Nothing more will be delivered, so the outcome of their commands is unknown.
+    /// Fails all waiters with [`NotDone::Unknown`]. Call it when the stream has ended.
     pub fn give_up(&mut self) -> Vec<Decided<S, W>> {
         let waiting = std::mem::take(&mut self.waiting);
         waiting

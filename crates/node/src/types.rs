@@ -75,14 +75,14 @@ pub enum Applied {
 /// A change of the membership. Several in one list take effect together, through a joint configuration.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change {
-    /// Adds a learner, which gets the log but has no vote. Makes a learner of a voter.
+    /// Adds a learner, which gets the log but has no vote, or demotes a voter.
     AddLearner {
         /// The member.
         id: NodeId,
         /// Where it listens, `host:port`.
         address: String,
     },
-    /// Adds a voter. Makes a voter of a learner.
+    /// Adds a voter, or promotes a learner.
     AddVoter {
         /// The member.
         id: NodeId,
@@ -117,7 +117,7 @@ pub struct Membership {
     pub voters_outgoing: BTreeSet<NodeId>,
     /// Where members listen.
     pub addresses: BTreeMap<NodeId, String>,
-    /// Members that were removed. Their ids are used up.
+    /// Members that were removed. Their ids cannot be reused.
     pub removed: BTreeSet<NodeId>,
 }
 
@@ -166,7 +166,7 @@ pub struct Status {
     pub log_bytes: u64,
     /// The members.
     pub membership: Membership,
-    /// On the leader: the position up to which each other member's log is known to be the same.
+    /// On the leader: the match index of each other member, up to which its log is known to equal the leader's.
     pub matched: BTreeMap<NodeId, Index>,
     /// On the leader: the member to which leadership is being transferred.
     pub transferring_to: Option<NodeId>,

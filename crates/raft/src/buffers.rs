@@ -1,16 +1,15 @@
-//! Vectors that go round between the cores and their driver.
+//! A pool of vectors that Raft groups and their driver reuse, to avoid an allocation for each `Ready`.
 
 use alloc::vec::Vec;
 use core::mem;
 
 use crate::{Entry, Message};
 
-/// Empty vectors whose room can be used again, so that a turn need not allocate.
+/// A pool of empty vectors, so that taking a [`crate::Ready`] need not allocate.
 ///
-/// A driver that has many turns keeps one of these for all of its members: it takes work with
-/// [`crate::RawNode::ready_with`] and gives back each vector of the work when it is done with it, whenever that is
-/// and whichever member it came from. Giving nothing back is allowed too. The members themselves keep almost
-/// nothing, so that idle groups stay small.
+/// A driver keeps one pool for all the Raft groups on its thread. It takes work with [`crate::RawNode::ready_with`],
+/// and returns each vector when it is done with it, at any time and whichever group it came from. Returning vectors is
+/// optional. The groups themselves keep almost no spare capacity, so idle groups stay small.
 ///
 /// ```
 /// # use quorate_raft::{Buffers, RawNode, Storage, StepError};
@@ -34,44 +33,44 @@ pub struct Buffers {
     messages: Vec<Vec<Message>>,
 }
 
-/// Vectors of each kind that are kept. A turn of a leader of three uses five.
+/// The most vectors of each kind in the pool. One `Ready` of a leader with two followers uses five.
 const KEPT: usize = 16;
-/// Elements that a kept vector may have room for, so that one burst does not hold its memory for ever.
+/// Vectors with a larger capacity are freed, so that one burst does not pin its memory forever.
 const ROOM_MAX: usize = 4096;
 
 impl Buffers {
-    /// None yet.
+    /// Creates an empty pool.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Gives back entries that were stored, sent or applied.
+    /// Returns a vector of entries to the pool, after they were stored, sent or applied.
     #[inline]
     pub fn reuse_entries(&mut self, entries: Vec<Entry>) {
         keep(&mut self.entries, entries);
     }
 
-    /// Gives back a list of messages that were sent.
+    /// Returns a vector of messages to the pool, after they were sent.
     #[inline]
     pub fn reuse_messages(&mut self, messages: Vec<Message>) {
         keep(&mut self.messages, messages);
     }
 
-    /// Gives back the entries of a message that was encoded, if it carried some.
+    /// Returns the vector of entries in an append message to the pool, after the message was encoded.
     pub fn reuse_message(&mut self, message: Message) {
         if let crate::MessageBody::Append { entries, .. } = message.body {
             self.reuse_entries(entries);
         }
     }
 
-    /// An empty vector, with room if there is one.
+    /// Takes an empty vector from the pool, or creates one.
     #[inline]
     pub(crate) fn entries(&mut self) -> Vec<Entry> {
         self.entries.pop().unwrap_or_default()
     }
 
-    /// Takes what is in `messages` and leaves room for more there.
+    /// Takes the contents of `messages`, and leaves a pooled vector in its place.
     #[inline]
     pub(crate) fn take_messages(&mut self, messages: &mut Vec<Message>) -> Vec<Message> {
         if messages.is_empty() {

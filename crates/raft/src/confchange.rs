@@ -1,4 +1,8 @@
-//! Membership arithmetic: what a change makes of a configuration (Raft paper §6, thesis §4).
+//! Computes the configuration that results from a membership change (Raft paper §6, thesis §4).
+//!
+//! A simple change adds or removes at most one voter, so the old and the new majority always overlap. Larger changes
+//! use joint consensus: the group first enters a configuration in which decisions need a majority of both the old
+//! (outgoing) and the new (incoming) voters, and a second entry leaves it.
 
 use alloc::vec::Vec;
 use core::error::Error;
@@ -10,23 +14,23 @@ use crate::{
     ConfChange, ConfChangeForm, ConfChangeKind, ConfChangeSingle, ConfChangeTransition, Index, ReplicaId,
 };
 
-/// Why a change does not fit the configuration.
+/// Why a membership change is invalid for the current configuration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum ConfChangeError {
-    /// Two joint configurations cannot overlap.
+    /// The change enters a joint configuration, but the configuration is already joint.
     AlreadyJoint,
-    /// There is nothing to leave.
+    /// The change leaves a joint configuration, but the configuration is not joint.
     NotJoint,
-    /// A joint configuration needs an outgoing half.
+    /// The change enters a joint configuration, but there are no voters to form its outgoing half.
     ZeroVoters,
-    /// Only joint changes apply to a joint configuration.
+    /// The change is a simple one, which is not allowed while the configuration is joint.
     SimpleInJoint,
-    /// One step may change one voter only, or two majorities could be disjoint.
+    /// A simple change affects more than one voter, so the old and the new majority could be disjoint.
     TooManyVoters,
-    /// Nobody would be left to decide.
+    /// The change would remove all voters.
     NoVoters,
-    /// The old wire form holds one change, and cannot be joint.
+    /// A [`ConfChangeForm::V1`] change must hold exactly one single change, with the `Auto` transition.
     NotV1,
 }
 
@@ -51,18 +55,19 @@ impl Error for ConfChangeError {}
 pub struct Changer<'a> {
     /// The configuration to start from.
     pub tracker: &'a Tracker,
-    /// Where new members are probed first.
+    /// The last index of the log. The leader starts probing new members there.
     pub last_index: Index,
 }
 
 type Changed = Result<(TrackerConfig, ProgressMap), ConfChangeError>;
 
 impl Changer<'_> {
-    /// Does what the change asks for: leave, enter joint, or a single step.
+    /// Applies `change`, which leaves a joint configuration, enters one, or is a simple change. Returns the new
+    /// configuration and progress.
     ///
     /// # Errors
     ///
-    /// [`ConfChangeError`] if it does not fit; nothing is changed.
+    /// [`ConfChangeError`] if the change is invalid for the current configuration.
     pub fn change(&self, change: &ConfChange) -> Changed {
         let single = change.changes.len() == 1 && change.transition == ConfChangeTransition::Auto;
         if change.form == ConfChangeForm::V1 && !single {
@@ -126,8 +131,8 @@ impl Changer<'_> {
         Ok(checked(config, progress))
     }
 
-    /// Whether it removes the last member. [`Changer::simple`] refuses that; once it is committed nobody is left who
-    /// could mind.
+    /// Whether `change` removes the group's last member. [`Changer::simple`] refuses such a change, but if it was
+    /// committed anyway, applying it ends the group.
     pub(crate) fn ends_group(&self, change: &ConfChange) -> bool {
         let config = &self.tracker.config;
         match change.changes.as_slice() {
@@ -157,7 +162,7 @@ impl Changer<'_> {
     ) -> Result<(), ConfChangeError> {
         for change in changes {
             let id = change.replica;
-            // Zero is nobody: an application voids a change by writing it.
+            // The application cancels a change by setting its replica id to zero.
             if id == ReplicaId(0) {
                 continue;
             }
@@ -197,7 +202,8 @@ impl Changer<'_> {
         let mut kept = member.clone();
         remove(config, progress, id);
         if config.voters.outgoing.contains(id) {
-            // It votes in the outgoing half until that is left; nobody is voter and learner at once.
+            // The member keeps voting in the outgoing half until the joint configuration is left. It cannot be a voter
+            // and a learner at once, so it becomes a learner only then.
             add(&mut config.learners_next, id);
         } else {
             kept.is_learner = true;
@@ -233,8 +239,8 @@ fn difference(a: &MajorityConfig, b: &MajorityConfig) -> usize {
     missing(a, b) + missing(b, a)
 }
 
-/// Asserts what every configuration keeps: members have progress, nobody is voter and learner at once, and
-/// what belongs to joint configurations is empty outside them.
+/// Asserts the invariants of a configuration: every member has a progress, no member is both voter and learner, and
+/// `learners_next` and `auto_leave` are set only in a joint configuration.
 fn checked(config: TrackerConfig, progress: ProgressMap) -> (TrackerConfig, ProgressMap) {
     for id in config
         .voters
@@ -278,13 +284,13 @@ fn checked(config: TrackerConfig, progress: ProgressMap) -> (TrackerConfig, Prog
 }
 
 impl ConfChange {
-    /// Whether it asks to leave a joint configuration.
+    /// Whether this change leaves a joint configuration.
     #[must_use]
     pub fn leaves_joint(&self) -> bool {
         self.changes.is_empty() && self.transition == ConfChangeTransition::Auto
     }
 
-    /// Whether it uses a joint configuration: then whether that one is left by itself.
+    /// Returns `Some(auto_leave)` if this change enters a joint configuration, and `None` otherwise.
     #[must_use]
     pub fn enters_joint(&self) -> Option<bool> {
         match self.transition {
@@ -318,8 +324,8 @@ mod tests {
         }
     }
 
-    /// Whatever changes are tried in whatever order, what they lead to is a configuration; one joint step and its
-    /// leaving never make two disjoint majorities; and a refusal changes nothing.
+    /// Any sequence of changes leads to a valid configuration, entering and leaving a joint configuration never allows
+    /// two disjoint majorities, and a refused change has no effect.
     #[test]
     fn any_changes_lead_to_configurations() {
         use ConfChangeKind::{AddLearner, AddVoter, Remove, Update};

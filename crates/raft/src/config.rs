@@ -1,4 +1,4 @@
-//! A member's settings.
+//! The settings of one member of a Raft group.
 
 use crate::{ConfigError, Index, ReplicaId};
 
@@ -8,15 +8,15 @@ pub enum ReadOnlyOption {
     /// A round of heartbeats to a quorum (thesis §6.4).
     #[default]
     Safe,
-    /// The reference's tick-based lease: a leader that check-quorum has not deposed answers at once. It is right
-    /// only while no member's ticks run faster than the leader's by more than `election_ticks` allows, nothing
-    /// pauses the leader between the check and the answer, and no election is forced by `forget_leader` (refused
-    /// in this mode) or by a transfer. Needs `check_quorum`. Layers with clocks build a better lease above
-    /// [`ReadOnlyOption::Safe`].
+    /// A leader lease based on ticks, as in etcd: a leader that check-quorum has not deposed answers at once. This is
+    /// safe only if no member's ticks run faster than the leader's by more than `election_ticks` allows, nothing pauses
+    /// the leader between the check and the answer, and no election is forced by `forget_leader` (ignored in this mode)
+    /// or by a leadership transfer. Requires `check_quorum`. An application with a clock can build a safer lease on top
+    /// of [`ReadOnlyOption::Safe`].
     LeaseBased,
 }
 
-/// A member's settings. [`Config::new`] gives what most want; change what you need:
+/// The settings of one member of a Raft group. Start from the defaults of [`Config::new`]:
 ///
 /// ```
 /// use quorate_raft::{Config, ReplicaId};
@@ -26,67 +26,70 @@ pub enum ReadOnlyOption {
 /// ```
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This member; not zero.
+    /// The id of this member. Must not be zero.
     pub id: ReplicaId,
-    /// Ticks without a leader before a campaign, T; randomized in `[T, 2T)` (Raft paper §5.2). Ten heartbeats are
-    /// usual.
+    /// The election timeout T: a follower campaigns after a random number of ticks in `[T, 2T)` without hearing from a
+    /// leader (Raft paper §5.2). Ten times `heartbeat_ticks` is usual.
     pub election_ticks: u32,
     /// Ticks between heartbeats; at least 1, less than `election_ticks`.
     pub heartbeat_ticks: u32,
-    /// How long this member leaves elections to others: one of priority `p` starts none before it has been without
-    /// a leader for `p` election timeouts longer than one of priority zero, the default. So the first campaign
-    /// after the loss of a leader comes in `[(p + 1) T, (p + 2) T)`, and those of two priorities do not overlap.
-    /// Once the `p` timeouts have passed without a leader, it campaigns like everybody: members that go first
-    /// and cannot win do not keep it from leading.
+    /// Delays this member's campaigns, so that other members are preferred as leader. Zero, the default, campaigns
+    /// first. With priority `p`, the first campaign after the loss of a leader starts after `[(p + 1) T, (p + 2) T)`
+    /// ticks, so the ranges of different priorities do not overlap. Once `p` election timeouts have passed without a
+    /// leader, the member campaigns like any other, so preferred members that cannot win do not block it.
     ///
-    /// It decides only when a campaign starts, never who may vote or win: safety does not depend on timing (Raft
-    /// paper §5.6). The price is at most `p` timeouts more without a leader. A preferred member that comes back
-    /// does not take over by itself: hand it leadership with [`crate::RawNode::transfer_leader`].
+    /// The priority affects only when a campaign starts, never who may vote or win, so it cannot affect safety (Raft
+    /// paper §5.6). It costs at most `p` additional timeouts without a leader. A preferred member that comes back does
+    /// not take over by itself: use [`crate::RawNode::transfer_leader`].
     pub priority: u8,
-    /// What the application has applied; entries up to it are not handed out again. Zero: what storage's log
-    /// begins with, which is its snapshot.
+    /// The last index that the application has applied. Entries up to it are not handed out again. Zero means the index
+    /// of the snapshot at which the stored log begins.
     pub applied: Index,
-    /// Payload bytes in one append; at least one entry always goes. Zero is one entry at a time.
+    /// The most payload bytes in one append message. At least one entry is always sent, so zero means one entry per
+    /// message.
     pub max_bytes_per_message: u64,
-    /// Bytes of committed entries (payload, and 12 for each) handed out and not yet reported applied; at least one
-    /// entry is always handed out.
+    /// The most bytes of committed entries (the payload, plus 12 per entry) that are handed out but not yet reported as
+    /// applied. At least one entry is always handed out.
     pub max_committed_bytes_per_ready: u64,
-    /// Payload bytes that a leader proposed and has not applied; `u64::MAX` is no limit. A proposal is refused if
-    /// it would go beyond, unless nothing is waiting.
+    /// The most payload bytes that a leader has proposed but not yet applied; `u64::MAX` means no limit. A proposal
+    /// that would exceed the limit is refused, unless no other is outstanding.
     pub max_uncommitted_bytes: u64,
-    /// Appends in flight to one follower; at least 1.
+    /// The most unacknowledged append messages to one follower. At least 1.
     pub max_inflight_messages: usize,
-    /// Payload bytes in flight to one follower; at least 1, `u64::MAX` is no limit. The append that passes it is
-    /// still sent.
+    /// The most unacknowledged payload bytes to one follower. At least 1; `u64::MAX` means no limit. The append that
+    /// crosses the limit is still sent.
     pub max_inflight_bytes: u64,
-    /// Ask before campaigning (thesis §9.6).
+    /// Enables pre-vote: a member raises its term only after a quorum has said that it could win. A partitioned member
+    /// then does not disrupt the group when it returns (thesis §9.6).
     pub pre_vote: bool,
-    /// A leader without a quorum for an election timeout steps down; votes are refused while a leader is heard
-    /// (thesis §6.2, §6.4.1).
+    /// Enables check-quorum: a leader steps down if it has not heard from a quorum for an election timeout, and a
+    /// follower ignores vote requests while it hears from a leader (thesis §6.2, §6.4.1).
     pub check_quorum: bool,
-    /// See [`ReadOnlyOption`].
+    /// How a leader confirms its leadership for [`crate::RawNode::read_index`].
     pub read_only: ReadOnlyOption,
-    /// Persistence completes later, by [`crate::RawNode::append_done`] and [`crate::RawNode::apply_done`].
+    /// Lets the driver take the next [`crate::Ready`] while earlier ones are still being written or applied. It reports
+    /// completions with [`crate::RawNode::append_done`] and [`crate::RawNode::apply_done`] instead of
+    /// [`crate::RawNode::advance`].
     pub async_storage_writes: bool,
-    /// Gather appends until the Ready is taken: one message per follower and turn. A commit index alone then
-    /// waits for the next append or heartbeat.
+    /// Batches appends until the [`crate::Ready`] is taken, so that each follower normally gets one message per Ready.
+    /// A new commit index then causes no message of its own: it is sent with the next append or heartbeat.
     pub gather_appends: bool,
     /// Followers refuse proposals instead of forwarding them.
     pub disable_proposal_forwarding: bool,
-    /// The application checks membership changes itself: none is refused, and one that does not fit when it is
-    /// applied stops every member.
+    /// Turns off the leader's check of proposed membership changes. The application must then check them itself: an
+    /// invalid change stops every member when it is applied.
     pub disable_conf_change_validation: bool,
-    /// A leader that is removed or demoted steps down when it applies that (Raft paper §6). Otherwise it leads
-    /// on, as the reference did, until another is elected.
+    /// Whether a leader steps down when it applies its own removal or demotion (Raft paper §6). Otherwise it stays
+    /// leader until another member is elected, as etcd does by default.
     pub step_down_on_removal: bool,
-    /// Seed of the randomized election timeouts; members should differ.
+    /// The seed for the randomized election timeouts. Give each member a different one.
     pub seed: u64,
 }
 
 impl Config {
-    /// Settings for most: elections after 10 to 20 ticks, a heartbeat every tick, pre-vote, check-quorum, appends
-    /// of 1 MiB, windows of 256 messages and 16 MiB, 64 MiB uncommitted, 4 MiB handed out at once; synchronous
-    /// driving, and `id` as the seed.
+    /// Returns the default settings: elections after 10 to 20 ticks, a heartbeat every tick, pre-vote and check-quorum,
+    /// appends of up to 1 MiB, at most 256 messages and 16 MiB in flight per follower, 64 MiB uncommitted, 4 MiB handed
+    /// out for applying, synchronous storage writes, and `id` as the seed.
     #[must_use]
     pub const fn new(id: ReplicaId) -> Self {
         Self {
@@ -112,11 +115,11 @@ impl Config {
         }
     }
 
-    /// What [`crate::RawNode::new`] checks.
+    /// Checks the settings. [`crate::RawNode::new`] calls this too.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] says which setting, and what would be right.
+    /// [`ConfigError`] names the invalid setting and its valid range.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let Self {
             election_ticks: election,

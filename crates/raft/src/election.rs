@@ -1,4 +1,7 @@
-//! Roles and how they change: timeouts, campaigns, votes that are counted.
+//! Leader election: role changes, the election and heartbeat timers, campaigns and vote counting (Raft paper §5.2).
+//!
+//! Also implements pre-vote, which keeps a member that cannot win from raising the term, and check-quorum, which makes
+//! a leader step down when it is cut off from the majority.
 
 use crate::quorum::VoteResult;
 use crate::raft::Raft;
@@ -16,8 +19,9 @@ pub(crate) enum Campaign {
 }
 
 impl<S: Storage> Raft<S> {
-    /// A member of a later priority leaves the first elections after the loss of a leader to others. What it has
-    /// waited already counts, or those who go first and cannot win would keep it waiting for ever.
+    /// Picks the next randomized election timeout, plus the delay for this member's priority. Time already spent
+    /// without a leader counts towards that delay. Otherwise preferred members that cannot win would restart the delay
+    /// forever.
     pub(crate) fn draw_election_timeout(&mut self) {
         let Config {
             election_ticks,
@@ -104,14 +108,14 @@ impl<S: Storage> Raft<S> {
             progress.become_replicate();
             progress.recent_active = true;
         }
-        // An unapplied membership change may stand anywhere in the log; none may be added before it is known.
+        // The log may hold an unapplied membership change at any index. Refuse new ones until all of it is applied.
         self.pending_conf_index = self.log.last_index();
-        // Committing it commits what earlier terms left (Raft paper §8).
+        // Committing this empty entry also commits the entries of earlier terms (Raft paper §8).
         let taken = self.append_proposals([Payload::Normal(bytes::Bytes::new())]);
         assert!(taken, "an empty entry is never refused");
     }
 
-    /// Whether it could lead: a voter that is not installing a snapshot.
+    /// Whether this member may become leader: it is a voter, and is not installing a snapshot.
     pub(crate) fn promotable(&self) -> bool {
         self.tracker
             .progress
@@ -120,7 +124,8 @@ impl<S: Storage> Raft<S> {
             && self.log.unstable.snapshot.is_none()
     }
 
-    /// Starts an election, unless there is a reason not to.
+    /// Starts a campaign, unless this member is the leader, may not become leader, or has a committed membership change
+    /// to apply first.
     pub(crate) fn hup(&mut self, campaign: Campaign) -> Result<(), StepError> {
         if self.role == Role::Leader || !self.promotable() {
             return Ok(());
@@ -129,12 +134,12 @@ impl<S: Storage> Raft<S> {
             return Ok(());
         }
         if self.term.next() >= Term::LIMIT {
-            return Ok(()); // nobody would listen
+            return Ok(()); // peers would drop messages with this term
         }
         self.campaign(campaign)
     }
 
-    /// A committed membership change that is not applied yet may have changed who may vote.
+    /// Whether a membership change is committed but not yet applied. If so, the set of voters may be out of date.
     fn has_unapplied_conf_change(&self) -> Result<bool, StorageError> {
         let mut low = self.log.applied.next();
         let end = self.log.commit.next();
@@ -155,7 +160,7 @@ impl<S: Storage> Raft<S> {
     }
 
     pub(crate) fn campaign(&mut self, campaign: Campaign) -> Result<(), StepError> {
-        // Its own vote counts once it is durable, like everybody's.
+        // The candidate's vote for itself is a message too, so that it counts only once it is durable.
         if campaign == Campaign::PreElection {
             self.become_pre_candidate();
             let granted = MessageBody::PreVoteResponse { reject: false };
@@ -199,15 +204,15 @@ impl<S: Storage> Raft<S> {
         self.tracker.record_vote(from, granted);
         match self.tracker.vote_result() {
             VoteResult::Won if self.role == Role::PreCandidate => self.campaign(Campaign::Election),
-            // Its own vote is its memory of the term. Elected by others before that is durable, it could forget the
-            // term in a crash, be elected in it again by the same votes, and write other entries at the same places.
+            // Wait until the candidate's own vote, and with it the term, is durable. Otherwise it could forget the term
+            // in a crash, win the same term again with the same votes, and write different entries at the same indexes.
             VoteResult::Won if !self.tracker.has_voted(self.id) => Ok(()),
             VoteResult::Won => {
                 self.become_leader();
                 Ok(self.broadcast_append()?)
             }
             VoteResult::Lost => {
-                // The term stays: a lost pre-vote was about the next one.
+                // Keep the current term: a pre-vote asks about the next term without entering it.
                 self.become_follower(self.term, None);
                 Ok(())
             }
@@ -236,7 +241,7 @@ impl<S: Storage> Raft<S> {
             self.heartbeat_elapsed = 0;
             match self.role {
                 Role::Leader => self.broadcast_heartbeat(self.read_only.newest()),
-                // A request or its answer may be lost. Without another one, so would be the election (Raft paper §5.1).
+                // Vote requests and responses can be lost. Retry, rather than lose the election (Raft paper §5.1).
                 Role::Candidate | Role::PreCandidate if self.repeats_vote_requests => {
                     self.ask_for_votes(false)?;
                 }
@@ -250,7 +255,7 @@ impl<S: Storage> Raft<S> {
         if self.config.check_quorum {
             self.check_quorum();
         }
-        // A transfer that took this long failed; the leader goes on (thesis §3.10).
+        // Abort a leadership transfer that has not finished within an election timeout (thesis §3.10).
         if self.transferee.take().is_some() {
             self.leave_joint_if_due()?;
         }

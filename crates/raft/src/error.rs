@@ -1,6 +1,6 @@
-//! Why something was not done. Every error names what was found and, where it helps, what would be right.
+//! The crate's error types. Each error names what was found and, where it helps, what was expected.
 //!
-//! Written out instead of derived: the core's users pull in no macro crates.
+//! The impls are written by hand, so that users of the crate do not depend on a macro crate.
 
 use alloc::string::String;
 use core::error::Error;
@@ -14,7 +14,7 @@ use crate::{ConfChangeError, Index, ReplicaId, Term};
 pub enum ConfigError {
     /// `id` is zero, which is never a member.
     NoId,
-    /// Heartbeats must come, and must come more often than elections.
+    /// `heartbeat_ticks` is zero, or is not less than `election_ticks`.
     Ticks {
         /// `election_ticks`.
         election: u32,
@@ -30,7 +30,7 @@ pub enum ConfigError {
     },
     /// A limit on what is in flight is zero: nothing would ever be sent.
     NothingInFlight,
-    /// `ReadOnlyOption::LeaseBased` without `check_quorum`: nothing would end the lease.
+    /// `ReadOnlyOption::LeaseBased` is set without `check_quorum`, so the lease would never end.
     LeaseWithoutCheckQuorum,
 }
 
@@ -58,26 +58,26 @@ impl fmt::Display for ConfigError {
 
 impl Error for ConfigError {}
 
-/// Why a stored or received configuration is none that changes can lead to.
+/// Why a stored or received [`crate::ConfState`] is invalid: no sequence of membership changes could produce it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum ConfStateError {
-    /// Zero is never a member.
+    /// A member has the id zero.
     ZeroId,
-    /// Nobody votes, but there are other members.
+    /// There are members, but no voters.
     NoVoters,
-    /// A member both votes and learns.
+    /// This member is listed both as a voter and as a learner.
     VoterAndLearner(ReplicaId),
-    /// Only an outgoing voter that is not an incoming one can become a learner on leaving.
+    /// This member is in `learners_next`, which is only for outgoing voters that are not also incoming voters.
     NotOutgoing(ReplicaId),
-    /// `auto_leave` without a joint configuration: there is nothing to leave.
+    /// `auto_leave` is set, but the configuration is not joint.
     NotJoint,
 }
 
 impl fmt::Display for ConfStateError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::ZeroId => f.write_str("member 0 is nobody"),
+            Self::ZeroId => f.write_str("a member has the invalid id 0"),
             Self::NoVoters => f.write_str("there are members, but nobody votes"),
             Self::VoterAndLearner(id) => write!(f, "member {id} is both a voter and a learner"),
             Self::NotOutgoing(id) => write!(
@@ -95,40 +95,40 @@ impl Error for ConfStateError {}
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The settings.
+    /// The settings are invalid.
     Config(ConfigError),
     /// Storage could not be read.
     Storage(StorageError),
-    /// The stored configuration makes no sense.
+    /// The stored configuration is invalid.
     ConfState(ConfStateError),
-    /// The log ends before what is known to be committed: its tail was lost, and with it acknowledgements.
+    /// The log ends before the stored commit index, so it has lost entries that the member may have acknowledged.
     CommitPastLog {
-        /// The hard state's.
+        /// The commit index in the hard state.
         commit: Index,
-        /// Where the log ends.
+        /// The last index of the log.
         last: Index,
     },
     /// The log ends before what the application has applied: its tail was lost.
     AppliedPastLog {
         /// [`crate::Config::applied`].
         applied: Index,
-        /// Where the log ends.
+        /// The last index of the log.
         last: Index,
     },
-    /// The log begins after what the application has applied: the entries between are in neither.
+    /// The log begins after the applied index, so the entries in between are lost.
     AppliedBeforeLog {
         /// [`crate::Config::applied`].
         applied: Index,
-        /// The first entry that is left.
+        /// The first index of the log.
         first: Index,
     },
     /// An entry is of a later term than the hard state: the hard state was lost, and maybe a vote with it.
     HardStateBehindLog {
         /// The hard state's term.
         term: Term,
-        /// The log's last position.
+        /// The last index of the log.
         last: Index,
-        /// The term there.
+        /// The term of the last entry.
         last_term: Term,
     },
 }
@@ -138,7 +138,7 @@ impl fmt::Display for StartError {
         match self {
             Self::Config(error) => error.fmt(f),
             Self::Storage(error) => error.fmt(f),
-            Self::ConfState(error) => write!(f, "the stored configuration makes no sense: {error}"),
+            Self::ConfState(error) => write!(f, "the stored configuration is invalid: {error}"),
             Self::CommitPastLog { commit, last } => write!(
                 f,
                 "hard state has commit index {commit}, but the log ends at {last}: its tail was lost"
@@ -195,7 +195,7 @@ impl From<ConfStateError> for StartError {
     }
 }
 
-/// Why an input was not taken.
+/// Why a message, tick or proposal failed. See [`StepError::is_fatal`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum StepError {
@@ -203,13 +203,13 @@ pub enum StepError {
     Contradiction(String),
     /// Storage failed; the replica must stop.
     Storage(StorageError),
-    /// See [`ProposeError`]; the replica goes on.
+    /// A proposal was refused. The replica can continue.
     Propose(ProposeError),
 }
 
 impl StepError {
-    /// Whether the member must stop: going on could lose committed entries. What is not fatal refused one
-    /// proposal and changed nothing.
+    /// Whether the member must stop, because continuing could lose committed entries. A non-fatal error means that one
+    /// proposal was refused and nothing changed.
     #[must_use]
     pub fn is_fatal(&self) -> bool {
         match self {
@@ -233,7 +233,7 @@ impl Error for StepError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
             Self::Contradiction(_) => None,
-            // Shown as they are, so their own source comes next.
+            // `Display` already shows these errors, so the chain continues with their source.
             Self::Storage(error) => error.source(),
             Self::Propose(error) => error.source(),
         }
@@ -252,30 +252,30 @@ impl From<ProposeError> for StepError {
     }
 }
 
-/// Why a proposal was not taken. It was not appended.
+/// Why a proposal was refused. It was not appended to the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum ProposeError {
-    /// Only a leader appends.
+    /// This member is not the leader.
     NotLeader {
-        /// Who may be.
+        /// The leader as far as this member knows. May be out of date.
         leader: Option<ReplicaId>,
     },
-    /// Leadership is being handed over; ask again after an election timeout at the latest.
+    /// Leadership is being transferred. The transfer ends within an election timeout; retry then.
     TransferInProgress {
-        /// To whom.
+        /// The member that is to become leader.
         target: ReplicaId,
     },
-    /// The limit on uncommitted bytes is reached; ask again when something was applied.
+    /// [`crate::Config::max_uncommitted_bytes`] is reached. Retry when more entries have been applied.
     TooManyUncommittedBytes,
-    /// A membership change may wait in the log; ask again when it is applied.
+    /// The log may hold a membership change that is not applied yet. Retry when it is.
     ConfChangePending {
-        /// Once this index is applied, no change is waiting.
+        /// The index that must be applied before another change is accepted.
         until: Index,
     },
-    /// The configuration is joint, and can only be left.
+    /// The configuration is joint, so the only valid change is the one that leaves it.
     ConfChangeInJoint,
-    /// The change does not fit the configuration in effect.
+    /// The change is invalid for the current configuration.
     ConfChange(ConfChangeError),
 }
 
@@ -299,34 +299,34 @@ impl fmt::Display for ProposeError {
 
 impl Error for ProposeError {}
 
-/// Why storage did not answer.
+/// Why a read from [`crate::Storage`] failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum StorageError {
-    /// The position was removed by compaction.
+    /// The index was removed by log compaction.
     Compacted {
-        /// First available.
+        /// The first available index.
         first: Index,
-        /// Asked for.
+        /// The requested index.
         asked: Index,
     },
-    /// The position is past the end.
+    /// The index is past the end of the log.
     Unavailable {
-        /// Last available.
+        /// The last available index.
         last: Index,
-        /// Asked for.
+        /// The requested index.
         asked: Index,
     },
     /// A snapshot is being made; ask again later.
     SnapshotTemporarilyUnavailable,
-    /// Storage no longer holds what it was told to keep; the member cannot go on.
+    /// Storage has lost entries that were reported durable. The member must stop.
     LostTail {
-        /// The end that storage gave.
+        /// The last index that storage has.
         last: Index,
-        /// The end that was stored.
+        /// The last index that was reported durable.
         stored: Index,
     },
-    /// Anything else; the member cannot go on.
+    /// Any other failure. The member must stop.
     Failed(String),
 }
 

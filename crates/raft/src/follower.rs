@@ -1,4 +1,5 @@
-//! How followers and candidates handle messages.
+//! Message handling on followers and candidates: appending the leader's entries, accepting snapshots, and forwarding
+//! proposals, reads and transfer requests to the leader.
 
 use alloc::boxed::Box;
 
@@ -78,7 +79,8 @@ impl<S: Storage> Raft<S> {
                 Ok(())
             }
             MessageBody::ReadIndex { .. } => {
-                // Likewise. It keeps its first sender, who gets the answer.
+                // Also dropped without a leader. The original sender is kept, so that the leader responds to it
+                // directly.
                 if let Some(leader) = self.leader {
                     self.messages.push(Message {
                         from,
@@ -113,7 +115,8 @@ impl<S: Storage> Raft<S> {
         self.leader = Some(leader);
     }
 
-    /// A follower forgets its leader, so that it can vote at once. Not with leases: they rest on its memory.
+    /// Makes a follower forget its leader, so that it can vote at once. Ignored with lease-based reads, which rely on
+    /// followers not voting while they have a leader.
     pub(crate) fn forget_leader(&mut self) {
         if self.role == Role::Follower && self.config.read_only != ReadOnlyOption::LeaseBased {
             self.leader = None;
@@ -129,10 +132,10 @@ impl<S: Storage> Raft<S> {
         entries: alloc::vec::Vec<Entry>,
     ) -> Result<(), StepError> {
         if !is_contiguous(prev, prev_term, self.term, &entries) {
-            return Ok(()); // no leader sends that
+            return Ok(()); // malformed: no correct leader sends this
         }
         if prev < self.log.commit {
-            // Stale: what is committed matches already.
+            // A stale append. The log already matches the leader's up to the commit index.
             let index = self.log.commit;
             self.send(from, MessageBody::AppendResponse { index, reject: None });
             return Ok(());
@@ -153,7 +156,7 @@ impl<S: Storage> Raft<S> {
     fn take_snapshot(&mut self, from: ReplicaId, snapshot: Box<Snapshot>) -> Result<(), StepError> {
         let meta = &snapshot.meta;
         if meta.term > self.term || meta.index >= Index::LIMIT || meta.conf_state.validate().is_err() {
-            return Ok(()); // no leader sends that
+            return Ok(()); // malformed: no correct leader sends this
         }
         let restored = self.restore(snapshot)?;
         let index = if restored {
@@ -165,13 +168,14 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// Replaces log and configuration by a snapshot's, if it is ahead of what is committed here.
+    /// Replaces the log and the configuration with the snapshot's, if it is ahead of the commit index. Returns whether
+    /// it did.
     fn restore(&mut self, snapshot: Box<Snapshot>) -> Result<bool, StepError> {
         let meta = &snapshot.meta;
         if meta.index <= self.log.commit || self.role != Role::Follower {
             return Ok(false);
         }
-        // A snapshot of a configuration without this member is not for it.
+        // Ignore a snapshot whose configuration does not include this member.
         let state = &meta.conf_state;
         let lists = [&state.voters, &state.learners, &state.voters_outgoing];
         if lists.iter().all(|list| !list.contains(&self.id)) {
@@ -182,8 +186,8 @@ impl<S: Storage> Raft<S> {
             self.log.commit_to(meta.index)?;
             return Ok(false);
         }
-        // Membership changes on their way to be applied would be applied on top of the snapshot's configuration.
-        // The leader hears that nothing moved, and sends one again.
+        // Entries that are still being applied may include membership changes, which would then be applied on top of
+        // the snapshot's configuration. Refuse for now: the leader sees no progress, and sends a snapshot again.
         if self.log.is_applying() {
             return Ok(false);
         }

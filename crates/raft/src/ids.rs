@@ -1,4 +1,4 @@
-//! Ids and positions, each a type of its own, so that a term cannot be passed as an index.
+//! Newtypes for member ids, terms and log indexes, so that one cannot be passed as another.
 
 use core::fmt;
 
@@ -16,7 +16,7 @@ macro_rules! id {
 }
 
 id! {
-    /// A member of a Raft group. Never reused after removal (M3). Zero is never a member.
+    /// The id of a member of a Raft group. Must not be zero, and must not be reused after the member is removed (M3).
     ReplicaId
 }
 id! {
@@ -29,16 +29,16 @@ id! {
 }
 
 impl Index {
-    /// No log reaches it. A snapshot that claims it or more is nonsense, and positions behind any lower one cannot
+    /// An upper bound that no real log reaches. Snapshots at or above it are dropped, so index arithmetic cannot
     /// overflow.
     pub(crate) const LIMIT: Index = Index(1 << 63);
 
-    /// The position after this one; the last one stays (only a peer's nonsense names it).
+    /// The next index. Saturates at `u64::MAX`, which only an invalid message can contain.
     #[must_use]
     pub const fn next(self) -> Index {
         Index(self.0.saturating_add(1))
     }
-    /// The position before this one; zero stays zero.
+    /// The previous index. Saturates at zero.
     #[must_use]
     pub const fn prev(self) -> Index {
         Index(self.0.saturating_sub(1))
@@ -46,11 +46,11 @@ impl Index {
 }
 
 impl Term {
-    /// No election reaches it: one every nanosecond would take three centuries. A message that claims it or more is
-    /// nonsense, and counting on from any lower term cannot overflow.
+    /// An upper bound that no real term reaches: one election per nanosecond would take three centuries. Messages at or
+    /// above it are dropped, so the term cannot overflow.
     pub(crate) const LIMIT: Term = Term(1 << 63);
 
-    /// The term after this one; the last one stays (no member gets there).
+    /// The next term. Saturates at `u64::MAX`.
     #[must_use]
     pub const fn next(self) -> Term {
         Term(self.0.saturating_add(1))

@@ -1,4 +1,5 @@
-//! Appends on their way to one follower, bounded by number and by bytes.
+//! Flow control for pipelined replication: a sliding window of unacknowledged appends to one follower, limited by count
+//! and by bytes.
 
 use alloc::collections::VecDeque;
 
@@ -26,21 +27,21 @@ impl Inflights {
         }
     }
 
-    /// Whether nothing more may be sent. One append more than the byte limit allows is taken, so that a limit
-    /// below the size of an entry does not stop replication.
+    /// Whether the window is full. The last append may exceed the byte limit, so that a limit below the size of one
+    /// entry does not stop replication.
     #[must_use]
     #[inline]
     pub fn is_full(&self) -> bool {
         self.window.len() >= self.messages_max || self.bytes >= self.bytes_max
     }
 
-    /// Appends on their way.
+    /// The number of unacknowledged appends.
     #[must_use]
     pub fn len(&self) -> usize {
         self.window.len()
     }
 
-    /// Whether none is.
+    /// Whether all appends are acknowledged.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.window.is_empty()
@@ -57,7 +58,7 @@ impl Inflights {
         self.window.push_back((last, bytes));
     }
 
-    /// Appends up to `index` arrived.
+    /// Removes the appends that the follower has acknowledged, up to and including `index`.
     #[inline]
     pub(crate) fn free_up_to(&mut self, index: Index) {
         while let Some((last, bytes)) = self.window.front().copied()

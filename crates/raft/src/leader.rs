@@ -1,4 +1,5 @@
-//! What a leader does with messages and proposals.
+//! The leader's side of the protocol: accepting proposals, tracking followers' responses to advance the commit index,
+//! serving read index requests, and transferring leadership.
 
 use crate::confchange::Changer;
 use crate::quorum::VoteResult;
@@ -22,7 +23,7 @@ impl<S: Storage> Raft<S> {
             }
             _ => {}
         }
-        // The rest needs the member's progress, which only members have.
+        // Ignore all other messages unless they come from a member.
         let Some(at) = self.tracker.progress.position(from) else {
             return Ok(());
         };
@@ -50,13 +51,13 @@ impl<S: Storage> Raft<S> {
 
     // ---- proposals ----
 
-    /// Whether proposals are taken at all.
+    /// Checks that this member currently accepts proposals.
     pub(crate) fn may_propose(&self) -> Result<(), ProposeError> {
         if self.role != Role::Leader {
             return Err(ProposeError::NotLeader { leader: self.leader });
         }
         if self.tracker.progress.get(self.id).is_none() {
-            // Removed, and still leading until it steps down: nothing new.
+            // A removed leader accepts no proposals while it waits to step down.
             return Err(ProposeError::NotLeader { leader: None });
         }
         match self.transferee {
@@ -65,8 +66,9 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Whether a change appended now will fit when it is applied. One at a time, so that it meets the present
-    /// configuration (thesis §4.1); in a joint configuration only the leaving, and the leaving only there.
+    /// Checks that `change` will be valid when it is applied. Only one change may be pending, so it will be applied to
+    /// the current configuration (thesis §4.1). The empty change, which leaves a joint configuration, is required in a
+    /// joint configuration and refused outside one.
     pub(crate) fn check_conf_change(&self, change: &ConfChange) -> Result<(), ProposeError> {
         if self.config.disable_conf_change_validation {
             return Ok(());
@@ -90,7 +92,8 @@ impl<S: Storage> Raft<S> {
         changer.change(change).map(drop).map_err(ProposeError::ConfChange)
     }
 
-    /// Appends proposals; returns where the first stands.
+    /// Appends proposals, and returns the term and index of the first. An invalid membership change becomes an empty
+    /// entry.
     pub(crate) fn propose(&mut self, mut payloads: impl Proposed) -> Result<(Term, Index), StepError> {
         self.may_propose()?;
         let first = self.log.last_index().next();
@@ -115,7 +118,7 @@ impl<S: Storage> Raft<S> {
 
     // ---- replication ----
 
-    /// The member at a position has stored everything up to `index`.
+    /// Handles an acknowledgement: the member at position `at` of the progress map has stored the log up to `index`.
     pub(crate) fn accepted(&mut self, at: usize, index: Index) -> Result<(), StepError> {
         let last = self.log.last_index();
         let from = self.tracker.progress.id_at(at);
@@ -123,16 +126,17 @@ impl<S: Storage> Raft<S> {
         let progress = self.tracker.progress.at_mut(at);
         progress.recent_active = true;
         if index > last {
-            return Ok(()); // nobody can have more of this term than its leader
+            return Ok(()); // invalid: the index is past the leader's own log
         }
-        // An answer that tells nothing new still ends probing.
+        // A response that repeats the match index still ends probing.
         let probed = progress.matched == index && progress.state == ProgressState::Probe;
         if !progress.maybe_update(index) && !probed {
             return Ok(());
         }
         match progress.state {
             ProgressState::Probe => progress.become_replicate(),
-            // Whichever snapshot it was that got it there, the log reaches it now.
+            // The follower can be caught up from the log again, even if it installed another snapshot than the pending
+            // one.
             ProgressState::Snapshot if progress.matched.next() >= self.log.first_index()? => {
                 progress.become_probe();
                 progress.become_replicate();
@@ -142,7 +146,7 @@ impl<S: Storage> Raft<S> {
         }
         let can_bump_commit = progress.can_bump_commit(self.log.commit);
         let matched = progress.matched;
-        // What was committed before needs no new count: only this member's position rose.
+        // The commit index can advance only if this member's match index is now above it.
         if matched > self.log.commit && self.maybe_commit()? {
             self.release_early_reads()?;
             // With gathered appends a new commit index alone causes no message. It goes with the next append or
@@ -157,7 +161,7 @@ impl<S: Storage> Raft<S> {
             if self.config.gather_appends {
                 self.owe_news(at);
             } else {
-                // The window may have room for several messages now.
+                // The in-flight window may have space for several messages now.
                 while self.maybe_send_append(at, false, &mut Buffers::default())? {}
             }
             if self.transferee == Some(from) && matched == self.log.last_index() {
@@ -177,8 +181,8 @@ impl<S: Storage> Raft<S> {
     }
 
     fn rejected(&mut self, at: usize, rejected: Index, hint: RejectHint) -> Result<(), StepError> {
-        // Entries here with a higher term than the follower has at the hint cannot be in its log: skip them,
-        // a whole term at a time on both sides.
+        // The leader's entries with a higher term than the follower's at the hint cannot be in the follower's log.
+        // Skipping them lets both sides go back by whole terms instead of single entries.
         let next_probe = if hint.term > Term(0) {
             self.log.find_conflict_by_term(hint.index, hint.term)?.0
         } else {
@@ -201,7 +205,7 @@ impl<S: Storage> Raft<S> {
         let from = self.tracker.progress.id_at(at);
         let progress = self.tracker.progress.at_mut(at);
         progress.heartbeat_answered();
-        // The member is reachable and lacks entries, or is probed: lost appends are sent again.
+        // The follower is reachable, but is lagging or being probed. Send an append, in case earlier ones were lost.
         if progress.matched < last || progress.state == ProgressState::Probe {
             self.send_append(from)?;
         }
@@ -242,7 +246,7 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// A member acknowledged a round of heartbeats. Returns whether that confirmed it.
+    /// Records a heartbeat response for the reads of `context`. Returns whether a quorum has now confirmed them.
     fn acknowledge_read(&mut self, from: ReplicaId, context: ReadContext) -> bool {
         let Some(acks) = self.read_only.acknowledge(from, context) else {
             return false;
@@ -289,7 +293,7 @@ impl<S: Storage> Raft<S> {
         };
         let up_to_date = progress.matched == last;
         if self.transferee == Some(target) {
-            return Ok(()); // under way
+            return Ok(()); // this transfer is already in progress
         }
         // A newer request replaces an older one. A transfer to the leader itself cancels it.
         self.transferee = None;

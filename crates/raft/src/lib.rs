@@ -1,15 +1,24 @@
-//! The Raft consensus core: a deterministic machine without I/O, threads, clock or global randomness.
+//! An implementation of the Raft consensus algorithm as a deterministic state machine, without I/O, threads, clocks or
+//! global randomness.
 //!
-//! Inputs are messages, ticks, proposals and completions of storage work; outputs are data, taken as a
-//! [`Ready`]. Randomness comes from the seed in [`Config`].
+//! The application, called the *driver*, provides storage, network and time. It passes messages, ticks and proposals to
+//! a [`RawNode`], and takes the resulting work as a [`Ready`]: entries to store, messages to send and committed entries
+//! to apply. All randomness comes from the seed in [`Config`].
 //!
-//! Begin with the [`guide`]: the loop, what must be durable before what, sizing, common mistakes. [`RawNode`] is the
-//! surface, [`Storage`] what you implement, [`storage_suite`] how you test it.
+//! Start with the [`guide`], which covers the driver's loop, what must be durable before what, sizing and common
+//! mistakes. You implement [`Storage`] for your log, and can test it with [`storage_suite`].
 //!
-//! What is here: elections with pre-vote, check-quorum, priorities and transfer; pipelined replication with limits;
-//! snapshots; learners and joint consensus; linearizable reads from leaders and followers; synchronous and
-//! asynchronous writing. The words are those of the [Raft paper](https://raft.github.io/raft.pdf) and of etcd's
-//! library, whose transcripts judge this one.
+//! # Features
+//!
+//! - Leader election with pre-vote, check-quorum, priorities and leadership transfer.
+//! - Pipelined log replication with flow control, and snapshots.
+//! - Membership changes, with learners and joint consensus.
+//! - Linearizable reads on leaders and followers (read index).
+//! - Synchronous or asynchronous storage writes.
+//!
+//! The terminology follows the [Raft paper](https://raft.github.io/raft.pdf) and etcd's Raft library, against whose
+//! test transcripts this crate is checked. "Thesis" refers to Diego Ongaro's
+//! [dissertation](https://github.com/ongardie/dissertation).
 #![no_std]
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! Stable storage in memory: for tests, simulations and examples.
+//! An in-memory implementation of [`Storage`], for tests, simulations and examples.
 
 use alloc::string::String;
 use alloc::vec;
@@ -18,7 +18,7 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct MemStorage {
     hard_state: HardState,
-    /// What a restart finds. Not the snapshot's: changes behind the snapshot may be applied.
+    /// The configuration that `initial_state` returns. May be newer than the snapshot's.
     conf_state: ConfState,
     snapshot: Snapshot,
     entries: Vec<Entry>,
@@ -36,13 +36,13 @@ impl Default for MemStorage {
 }
 
 impl MemStorage {
-    /// Storage of a member that never ran: no log, no configuration.
+    /// Creates empty storage, without a log or a configuration.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Storage of a member of a fresh group: no log, and the configuration that the group starts with.
+    /// Creates storage for a founding member of a new group: an empty log and the initial configuration.
     #[must_use]
     pub fn with_conf_state(conf_state: ConfState) -> Self {
         let mut storage = Self::default();
@@ -61,8 +61,8 @@ impl MemStorage {
         self.hard_state
     }
 
-    /// Replaces the configuration that a restart finds: the one at the applied index that the restart is
-    /// given.
+    /// Sets the configuration that [`Storage::initial_state`] returns. It must be the configuration at the applied
+    /// index with which the member restarts.
     pub fn set_conf_state(&mut self, conf_state: ConfState) {
         self.conf_state = conf_state;
     }
@@ -73,8 +73,8 @@ impl MemStorage {
         &self.entries[1..]
     }
 
-    /// Appends `entries`; those at positions that exist replace them and cut everything behind. Positions
-    /// already compacted are skipped.
+    /// Appends `entries`. If they overlap the log, it is first truncated at the first new index. Entries at indexes
+    /// that are already compacted are skipped.
     ///
     /// # Errors
     /// [`StorageError::Unavailable`] when there is a gap before the first of `entries`. Nothing is changed.
@@ -95,7 +95,7 @@ impl MemStorage {
         Ok(())
     }
 
-    /// Cuts what `entries` replace. Returns how many of them are compacted already.
+    /// Truncates the log where `entries` begin. Returns how many of them are already compacted and must be skipped.
     fn make_room(&mut self, entries: &[Entry]) -> Result<usize, StorageError> {
         let offset = self.offset();
         let skip = entries.iter().take_while(|entry| entry.index <= offset).count();
@@ -116,7 +116,7 @@ impl MemStorage {
         Ok(skip)
     }
 
-    /// Replaces the log and the configuration by `snapshot`. The hard state stays: it arrives on its own.
+    /// Replaces the log and the configuration with `snapshot`. The hard state is unchanged.
     ///
     /// # Errors
     /// [`StorageError::Compacted`] when the stored snapshot is as new. Nothing is changed.
@@ -191,7 +191,8 @@ impl MemStorage {
         self.entries[0].index
     }
 
-    /// Where in `entries` the position `index`, not below the placeholder, is or would be appended.
+    /// The position in `entries` at which `index` is stored or would be appended. `index` must not be below the
+    /// placeholder.
     fn slot(&self, index: Index) -> Result<usize, StorageError> {
         usize::try_from(index.0 - self.offset().0)
             .ok()
@@ -301,7 +302,7 @@ mod tests {
         }
     }
 
-    /// Entries 3, 4 and 5, of terms 3, 4 and 5, behind a snapshot at 2.
+    /// Entries 3, 4 and 5, of terms 3, 4 and 5, after a snapshot at 2.
     fn storage() -> MemStorage {
         let mut storage = MemStorage::new();
         let meta = SnapshotMeta {

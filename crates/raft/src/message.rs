@@ -1,4 +1,4 @@
-//! What travels between members and what is stored: entries, messages, snapshots, configurations.
+//! The data that members exchange and store: log entries, messages, snapshots and configurations.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -11,9 +11,9 @@ use crate::{ConfStateError, Index, ReplicaId, Term};
 pub struct Entry {
     /// The term of the leader that created it.
     pub term: Term,
-    /// Its position.
+    /// The entry's index in the log.
     pub index: Index,
-    /// What it carries.
+    /// The command or membership change.
     pub payload: Payload,
 }
 
@@ -22,12 +22,13 @@ pub struct Entry {
 pub enum Payload {
     /// A command of the application; empty for the entry that a new leader appends.
     Normal(Bytes),
-    /// A membership change, in effect when applied. Boxed: rare and large, it would double every entry.
+    /// A membership change, which takes effect when applied. Boxed, because it is rare and would double the size of
+    /// every entry.
     ConfChange(Box<ConfChange>),
 }
 
 impl Payload {
-    /// Bytes, as limits on messages, windows and uncommitted entries count them.
+    /// The size in bytes that counts against the limits on messages, in-flight appends and uncommitted entries.
     #[must_use]
     pub fn len(&self) -> usize {
         match self {
@@ -36,8 +37,8 @@ impl Payload {
         }
     }
 
-    /// Whether it carries nothing: a new leader's first entry, and the leaving of a joint configuration. No
-    /// limit refuses these.
+    /// Whether the payload is empty, as in a new leader's first entry and in the change that leaves a joint
+    /// configuration. Size limits never refuse an empty payload.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -47,17 +48,17 @@ impl Payload {
 /// A membership change.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ConfChange {
-    /// The wire form in which it was proposed; the old one holds exactly one change.
+    /// The wire format in which the change was proposed.
     pub form: ConfChangeForm,
     /// Whether and how a joint configuration is used.
     pub transition: ConfChangeTransition,
     /// The single changes; empty means: leave the joint configuration.
     pub changes: Vec<ConfChangeSingle>,
-    /// Opaque to the core.
+    /// Application data, which Raft does not interpret.
     pub context: Bytes,
 }
 
-/// The wire form of a membership change.
+/// The wire format of a membership change, corresponding to etcd's `ConfChange` and `ConfChangeV2`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ConfChangeForm {
     /// One change, never joint.
@@ -82,9 +83,9 @@ pub enum ConfChangeTransition {
 /// One step of a membership change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ConfChangeSingle {
-    /// What is done.
+    /// The kind of change.
     pub kind: ConfChangeKind,
-    /// To whom.
+    /// The member that is changed.
     pub replica: ReplicaId,
 }
 
@@ -101,7 +102,7 @@ pub enum ConfChangeKind {
     Update,
 }
 
-/// A configuration, each list sorted and without repetition.
+/// The membership of a group, as it is stored. Each list is sorted and has no duplicates.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ConfState {
     /// Voters (of the incoming half when joint).
@@ -112,11 +113,11 @@ pub struct ConfState {
     pub voters_outgoing: Vec<ReplicaId>,
     /// Voters of the outgoing half that become learners on leaving.
     pub learners_next: Vec<ReplicaId>,
-    /// The joint configuration is left without a proposal of the application.
+    /// Whether the leader leaves the joint configuration automatically, without a proposal from the application.
     pub auto_leave: bool,
 }
 
-/// What must survive a crash beside the entries.
+/// The state that must be stored durably in addition to the log entries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HardState {
     /// The current term.
@@ -143,11 +144,11 @@ pub struct SnapshotMeta {
 pub struct Snapshot {
     /// Position and configuration.
     pub meta: SnapshotMeta,
-    /// The application's; may be empty when the data travels by another way.
+    /// The application's serialized state. May be empty if the application transfers it separately.
     pub data: Bytes,
 }
 
-/// Names one batch of reads; the application makes them unique over replicas and restarts (R1).
+/// Identifies a read index request. The application must keep contexts unique across members and restarts (R1).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct ReadContext(pub u128);
 
@@ -158,25 +159,26 @@ pub struct Message {
     pub from: ReplicaId,
     /// The receiver.
     pub to: ReplicaId,
-    /// The sender's term; the campaign's for (pre-)votes; zero for proposals and forwarded reads.
+    /// The sender's term. A pre-vote request and its grant carry the proposed next term instead, and forwarded
+    /// proposals and reads carry zero.
     pub term: Term,
-    /// What it says.
+    /// The kind of message and its fields.
     pub body: MessageBody,
 }
 
-/// Where a follower's log diverges, by the follower's reckoning.
+/// Sent with a rejected append, to tell the leader where the follower's log may match its own.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RejectHint {
     /// The highest position that may match.
     pub index: Index,
-    /// The follower's term there.
+    /// The term of the follower's entry at `index`.
     pub term: Term,
 }
 
-/// What a message says.
+/// The kinds of messages.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MessageBody {
-    /// Leader to follower: entries after `prev_index`.
+    /// Leader to follower: append entries after `prev_index` (the paper's AppendEntries).
     Append {
         /// The position before the first entry.
         prev_index: Index,
@@ -184,66 +186,66 @@ pub enum MessageBody {
         prev_term: Term,
         /// The leader's commit index.
         commit: Index,
-        /// May be empty.
+        /// The entries to append. May be empty.
         entries: Vec<Entry>,
     },
-    /// Follower to leader.
+    /// Follower to leader: the response to `Append` or `Snapshot`.
     AppendResponse {
         /// Accepted: the last position that matches. Rejected: the `prev_index` that did not.
         index: Index,
         /// Set when rejected.
         reject: Option<RejectHint>,
     },
-    /// Leader to follower.
+    /// Leader to follower: asserts leadership, and carries the commit index.
     Heartbeat {
-        /// min(match index, commit index).
+        /// The leader's commit index, capped at the follower's match index.
         commit: Index,
         /// The newest batch of reads waiting for a quorum.
         context: Option<ReadContext>,
     },
-    /// Follower to leader.
+    /// Follower to leader: the response to `Heartbeat`.
     HeartbeatResponse {
-        /// Echo of the heartbeat's.
+        /// The heartbeat's context, echoed.
         context: Option<ReadContext>,
     },
-    /// Candidate to voter.
+    /// Candidate to voter: requests a vote (the paper's RequestVote).
     Vote {
-        /// The candidate's last position.
+        /// The index of the candidate's last entry.
         last_index: Index,
-        /// The term there.
+        /// The term of the candidate's last entry.
         last_term: Term,
         /// The campaign was asked for by the leader (leadership transfer).
         transfer: bool,
     },
-    /// Voter to candidate.
+    /// Voter to candidate: the response to `Vote`.
     VoteResponse {
         /// The vote was refused.
         reject: bool,
     },
-    /// As `Vote`, without changing anybody's term.
+    /// Pre-candidate to voter: asks whether a `Vote` would be granted, without changing any member's term.
     PreVote {
-        /// The candidate's last position.
+        /// The index of the candidate's last entry.
         last_index: Index,
-        /// The term there.
+        /// The term of the candidate's last entry.
         last_term: Term,
         /// The campaign was asked for by the leader.
         transfer: bool,
     },
-    /// Voter to pre-candidate.
+    /// Voter to pre-candidate: the response to `PreVote`.
     PreVoteResponse {
         /// The vote was refused.
         reject: bool,
     },
-    /// Leader to follower: the log that it needs is gone.
+    /// Leader to follower: a snapshot, sent because the entries that the follower needs were compacted.
     Snapshot(Box<Snapshot>),
-    /// Leader to follower: campaign now.
+    /// Leader to follower: campaign at once. This is the last step of a leadership transfer.
     TimeoutNow,
     /// Anyone to the leader: hand leadership to `target`.
     TransferLeader {
         /// Who is to lead.
         target: ReplicaId,
     },
-    /// Follower to leader: confirm your leadership.
+    /// Follower to leader: requests a read index.
     ReadIndex {
         /// Echoed in the answer.
         context: ReadContext,
@@ -252,7 +254,7 @@ pub enum MessageBody {
     ReadIndexResponse {
         /// The commit index when the request came.
         index: Index,
-        /// Echo of the request's.
+        /// The request's context, echoed.
         context: ReadContext,
     },
     /// Follower to leader: forwarded proposals; terms and indexes are assigned by the leader.
@@ -263,7 +265,7 @@ pub enum MessageBody {
 }
 
 impl MessageBody {
-    /// Whether it answers something that the receiver asked.
+    /// Whether this message is a response to a request of the receiver.
     #[must_use]
     #[inline]
     pub fn is_response(&self) -> bool {
@@ -285,8 +287,7 @@ impl MessageBody {
         }
     }
 
-    /// Whether it means something without a term. Everything else comes from somebody who took part in an
-    /// election, in term 1 or later.
+    /// Whether this message is valid with term zero. All others come from a member that has reached term 1 or later.
     #[inline]
     pub(crate) fn may_lack_term(&self) -> bool {
         match self {
@@ -308,8 +309,8 @@ impl MessageBody {
         }
     }
 
-    /// Whether a member is told it under its own name: that something which it wrote is durable. Everything else
-    /// that claims to come from the receiver is a local message, and has no place on the network.
+    /// Whether a member may send this message to itself, which it does to learn that its own entries or vote are
+    /// durable. Any other message that names the receiver as its sender is invalid.
     #[inline]
     pub(crate) fn may_be_own(&self) -> bool {
         match self {
@@ -333,12 +334,12 @@ impl MessageBody {
 }
 
 impl ConfState {
-    /// Checks that changes of membership can lead to this configuration. Nobody at all is one: a member that has
-    /// not joined yet, or whose group has ended.
+    /// Checks that membership changes could have produced this configuration. The empty configuration is valid: it
+    /// belongs to a member that has not joined yet, or whose group has ended.
     ///
     /// # Errors
     ///
-    /// [`ConfStateError`] names the member that does not fit.
+    /// [`ConfStateError`] says what is invalid.
     pub fn validate(&self) -> Result<(), ConfStateError> {
         let voters = || self.voters.iter().chain(&self.voters_outgoing);
         let learners = || self.learners.iter().chain(&self.learners_next);

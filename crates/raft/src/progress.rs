@@ -1,14 +1,14 @@
-//! A follower as its leader sees it.
+//! The leader's replication state for each follower: how much of the log it has, and how entries are sent to it.
 
 use crate::inflights::Inflights;
 use crate::{Index, ProgressState};
 
-/// What a gathering leader owes a follower when the Ready is taken.
+/// The append that the leader must send to a follower when the next Ready is taken (`Config::gather_appends`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(crate) enum Owed {
     #[default]
     Nothing,
-    /// An append if it would say something new: entries, or a higher commit index.
+    /// Send an append only if there are new entries or a higher commit index.
     News,
     /// An append, even an empty one.
     Append,
@@ -28,25 +28,26 @@ pub struct Progress {
     pub next: Index,
     /// The highest commit index sent that the member will have when all in-flight appends arrive.
     sent_commit: Index,
-    /// How entries are sent to it.
+    /// How the leader replicates to this member.
     pub state: ProgressState,
     /// In [`ProgressState::Snapshot`]: the snapshot's index. Zero otherwise.
     pub pending_snapshot: Index,
-    /// Heard from since the last check-quorum.
+    /// Whether the leader has heard from this member since the last quorum check.
     pub recent_active: bool,
-    /// The flow of appends waits for an answer.
+    /// Whether appends are paused until the member responds.
     pub flow_paused: bool,
-    /// Appends on their way.
+    /// The unacknowledged appends.
     pub inflights: Inflights,
-    /// Receives entries but has no vote.
+    /// Whether the member is a learner, which receives entries but does not vote.
     pub is_learner: bool,
     pub(crate) owed: Owed,
-    /// So many more heartbeat responses may come before a long probe counts as lost.
+    /// How many more heartbeat responses may arrive before a large probe is considered lost.
     travels: u32,
 }
 
-/// A probe counts as lost after a heartbeat response. A long one gets one response more for so many bytes, up to a
-/// limit. Otherwise it would be sent again while it is still on its way, and fill the connection with copies.
+/// A probe is considered lost once a heartbeat response arrives. A large probe is allowed one more response per this
+/// many bytes, up to a limit. Otherwise it would be resent while still in transit, and its copies would fill the
+/// connection.
 const BYTES_PER_HEARTBEAT: u64 = 16 << 10;
 const TRAVELS_MAX: u32 = 50;
 
@@ -75,7 +76,7 @@ impl Progress {
     }
 
     pub(crate) fn become_probe(&mut self) {
-        // A snapshot that was sent may have arrived: probe behind it.
+        // The snapshot may have arrived, so probe after its index.
         let after_snapshot = if self.state == ProgressState::Snapshot {
             self.pending_snapshot.next()
         } else {
@@ -148,7 +149,7 @@ impl Progress {
         commit > self.sent_commit && self.sent_commit < self.next.prev()
     }
 
-    /// The member has stored everything up to `index`. Returns whether that is news.
+    /// Records that the member has stored the log up to `index`. Returns whether the match index advanced.
     #[inline]
     pub(crate) fn maybe_update(&mut self, index: Index) -> bool {
         if index <= self.matched {
@@ -160,8 +161,8 @@ impl Progress {
         true
     }
 
-    /// The member refused an append behind `rejected` and may match at `hint`. Returns whether `next` went back;
-    /// false if the refusal is stale.
+    /// Handles the rejection of an append whose previous index was `rejected`; the logs may match at `hint`. Returns
+    /// whether `next` was lowered, which it is not for a stale rejection.
     pub(crate) fn maybe_decrease(&mut self, rejected: Index, hint: Index) -> bool {
         if self.state == ProgressState::Replicate {
             if rejected <= self.matched {
@@ -282,7 +283,7 @@ mod tests {
             (false, Index(21), Index(0))
         );
         fed.become_snapshot(Index(30));
-        // It failed.
+        // The snapshot transfer failed.
         fed.pending_snapshot = Index(0);
         fed.become_probe();
         assert_eq!(fed.next, Index(3));

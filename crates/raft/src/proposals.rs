@@ -1,4 +1,4 @@
-//! Proposing: commands and membership changes that a member wants appended.
+//! The methods of [`RawNode`] that propose commands and membership changes.
 
 use alloc::boxed::Box;
 use alloc::vec;
@@ -9,7 +9,10 @@ use bytes::Bytes;
 use crate::{ConfChange, Index, Message, MessageBody, Payload, RawNode, Role, StepError, Storage, Term};
 
 impl<S: Storage> RawNode<S> {
-    /// Appends a command; returns where. Forwarded by a follower, its position is unknown: zero.
+    /// Proposes a command, and returns the term and index of its entry. The command has taken effect once an entry with
+    /// that index and term is applied.
+    ///
+    /// A follower forwards the command to its leader and returns zero for both, because it does not know the index.
     ///
     /// # Errors
     ///
@@ -21,7 +24,7 @@ impl<S: Storage> RawNode<S> {
         self.propose_payloads(vec![Payload::Normal(data)])
     }
 
-    /// Appends several commands at once; returns where the first stands. See [`RawNode::propose`].
+    /// Like [`RawNode::propose`], for several commands. Returns the term and index of the first.
     ///
     /// # Errors
     ///
@@ -30,10 +33,10 @@ impl<S: Storage> RawNode<S> {
         self.propose_payloads(data.into_iter().map(Payload::Normal).collect())
     }
 
-    /// Appends several commands at once, copied into one allocation, and returns where the first stands. Commands
-    /// that each own their memory cost two allocations apiece with [`RawNode::propose_batch`] (their bytes, and the
-    /// count of their owners), here two for all of them. The entries share the allocation: it is freed when the log
-    /// has forgotten the last of them.
+    /// Like [`RawNode::propose_batch`], but copies the commands into one shared allocation.
+    ///
+    /// Turning separately owned commands into `Bytes` costs two allocations each, for the data and the reference count.
+    /// This method needs two in total. The memory is freed when the last of the entries is dropped.
     ///
     /// # Errors
     ///
@@ -52,16 +55,17 @@ impl<S: Storage> RawNode<S> {
         self.propose_payloads(payloads)
     }
 
-    /// Appends a membership change; it takes effect when applied ([`RawNode::apply_conf_change`]). A leader checks
-    /// first that it will fit then: one change at a time, only the leaving in a joint configuration, and a result
-    /// in which somebody votes ([`crate::Config::disable_conf_change_validation`] turns that off). A follower
-    /// forwards it unchecked; see [`RawNode::propose_payloads`] for what becomes of a misfit then.
+    /// Proposes a membership change, which takes effect when it is applied with [`RawNode::apply_conf_change`].
+    ///
+    /// Unless [`crate::Config::disable_conf_change_validation`] is set, a leader first checks that no other change is
+    /// pending, that a joint configuration is left before anything else changes, and that a voter remains. A follower
+    /// forwards the change unchecked, and the leader then treats it as in [`RawNode::propose_payloads`].
     ///
     /// # Errors
     ///
     /// As [`RawNode::propose`], and [`crate::ProposeError::ConfChangePending`],
-    /// [`crate::ProposeError::ConfChangeInJoint`] or [`crate::ProposeError::ConfChange`] for a change that does not
-    /// fit. Nothing was appended.
+    /// [`crate::ProposeError::ConfChangeInJoint`] or [`crate::ProposeError::ConfChange`] for an invalid change. Nothing
+    /// was appended.
     pub fn propose_conf_change(&mut self, change: ConfChange) -> Result<(Term, Index), StepError> {
         if self.raft.role == Role::Leader {
             self.raft.may_propose()?;
@@ -70,9 +74,10 @@ impl<S: Storage> RawNode<S> {
         self.propose_payloads(vec![Payload::ConfChange(Box::new(change))])
     }
 
-    /// Appends commands and membership changes in one proposal, the way the reference takes them: a change that
-    /// does not fit becomes an empty entry at its position, because whoever forwarded it cannot be answered. Where
-    /// the first stands is returned; see [`RawNode::propose`].
+    /// Proposes commands and membership changes together, and returns the term and index of the first entry.
+    ///
+    /// As in etcd, an invalid membership change is replaced by an empty entry instead of being refused, because a
+    /// forwarded proposal has no response in which to report the error.
     ///
     /// # Errors
     ///

@@ -1,4 +1,5 @@
-//! Vote and commit arithmetic of majorities and of joint configurations (Raft paper §6), alone.
+//! Quorum arithmetic: the result of a vote and the commit index, for simple majorities and for joint configurations
+//! (Raft paper §6).
 
 use alloc::vec::Vec;
 
@@ -15,14 +16,14 @@ pub enum VoteResult {
     Won,
 }
 
-/// A set of voters, of which more than half decide.
+/// A set of voters that decides by simple majority.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MajorityConfig {
     /// Ascending, without repetition.
     ids: Vec<ReplicaId>,
 }
 
-/// Voters whose positions fit the stack when a commit index is computed.
+/// Up to this many voters, the commit index is computed without allocating.
 const SMALL: usize = 7;
 
 impl MajorityConfig {
@@ -77,7 +78,7 @@ impl MajorityConfig {
             return Index(u64::MAX);
         }
         if let [a, b, c] = self.ids[..] {
-            // The usual group: two of three have what the middle one has.
+            // Fast path for three voters: the median is stored on a majority.
             let [a, b, c] = [a, b, c].map(|id| acked(id).unwrap_or_default());
             return a.min(b).max(a.max(b).min(c));
         }
@@ -90,7 +91,7 @@ impl MajorityConfig {
             &mut large
         };
         for (at, id) in self.ids.iter().enumerate() {
-            // Into its place among those before it: for a handful cheaper than to sort.
+            // Insertion sort, which is faster than a general sort for so few values.
             let position = acked(*id).unwrap_or_default();
             let mut to = at;
             while to > 0 && positions[to - 1] > position {
@@ -102,7 +103,7 @@ impl MajorityConfig {
         positions[n - self.majority()]
     }
 
-    /// The outcome of a vote; `None` has not answered. Without voters it is won.
+    /// Counts the votes. `vote` returns `None` for a voter that has not responded. An empty configuration always wins.
     pub fn vote_result(&self, vote: impl Fn(ReplicaId) -> Option<bool>) -> VoteResult {
         if self.ids.is_empty() {
             return VoteResult::Won;
@@ -125,7 +126,7 @@ impl MajorityConfig {
     }
 }
 
-/// A configuration that may be joint: then both halves decide.
+/// The voters of a possibly joint configuration. While it is joint, decisions need a majority of both halves.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct JointConfig {
     /// The voters, or the incoming half.
@@ -135,7 +136,7 @@ pub struct JointConfig {
 }
 
 impl JointConfig {
-    /// Whether two halves decide.
+    /// Whether the configuration is joint.
     #[must_use]
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
@@ -194,7 +195,7 @@ mod tests {
                 let acked: Vec<u64> = (0..size).map(|_| u64::from(rng.below(6))).collect();
                 let found = config(1..=size).committed_index(|id| {
                     let at = acked[id.0 as usize - 1];
-                    // Who has nothing need not say so.
+                    // A voter that has stored nothing may be reported as `None`.
                     (at > 0).then_some(Index(at))
                 });
                 assert_eq!(found, Index(committed_by_counting(&acked)), "{acked:?}");

@@ -1,5 +1,6 @@
-//! The state of a member, and how it sends, commits and applies. `election` changes its role; `step`, `leader` and
-//! `follower` handle messages.
+//! The state of one member, and the logic that all roles share: sending messages, replicating, committing and applying.
+//!
+//! Role changes are in `election`. Incoming messages enter at `step`, which dispatches to `leader` or `follower`.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -29,9 +30,9 @@ pub(crate) struct Raft<S: Storage> {
     pub(crate) log: RaftLog<S>,
     pub(crate) tracker: Tracker,
 
-    /// May be sent at once.
+    /// Messages that may be sent at once.
     pub(crate) messages: Vec<Message>,
-    /// May be sent, or stepped into this member, once what the next Ready hands out is durable.
+    /// Responses that may be sent, or stepped into this member, only once the next Ready's writes are durable.
     pub(crate) after_append: Vec<Message>,
     pub(crate) read_states: Vec<ReadState>,
 
@@ -51,9 +52,9 @@ pub(crate) struct Raft<S: Storage> {
     pub(crate) election_elapsed: u32,
     pub(crate) heartbeat_elapsed: u32,
     pub(crate) election_timeout: u32,
-    /// Since a leader was last heard of.
+    /// Ticks since this member last heard from a leader.
     pub(crate) leaderless_ticks: u32,
-    /// A candidate asks again those who have not answered.
+    /// Whether a candidate resends vote requests to voters that have not responded.
     pub(crate) repeats_vote_requests: bool,
     pub(crate) rng: Rng,
 }
@@ -108,7 +109,8 @@ impl<S: Storage> Raft<S> {
                 });
             }
         }
-        // What is applied was committed. The stored commit index may lag behind it: it is not synced by itself.
+        // Applied entries are committed. The stored commit index may be lower, because changing it alone causes no
+        // sync.
         let applied = raft.config.applied;
         if applied > last {
             return Err(StartError::AppliedPastLog { applied, last });
@@ -172,7 +174,7 @@ impl<S: Storage> Raft<S> {
         } else {
             assert_ne!(
                 to, self.id,
-                "a message to oneself that vouches for nothing: {message:?}"
+                "only votes and acknowledgements may be sent to oneself: {message:?}"
             );
             self.messages.push(message);
         }
@@ -216,7 +218,8 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Sends what was gathered: one message per follower, more only where limits cut.
+    /// Sends the appends that were batched since the last Ready: one message per follower, or more if the size limit
+    /// requires it.
     pub(crate) fn send_owed(&mut self, buffers: &mut Buffers) -> Result<(), StorageError> {
         if !core::mem::take(&mut self.owes) {
             return Ok(());
@@ -235,8 +238,8 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// Sends the member at a position an append, or a snapshot if the entries are gone. Returns whether something
-    /// was sent.
+    /// Sends an append to the member at position `at` of the progress map, or a snapshot if the entries are compacted.
+    /// Returns whether a message was sent.
     pub(crate) fn maybe_send_append(
         &mut self,
         at: usize,
@@ -256,7 +259,8 @@ impl<S: Storage> Raft<S> {
             }
             Err(error) => return Err(error),
         };
-        // With a full window only empty appends go: if everything in flight was lost, their answers reopen it.
+        // While the window is full, send only empty appends. If everything in flight was lost, their responses reopen
+        // it.
         let throttled = progress.state == ProgressState::Replicate && progress.inflights.is_full();
         let entries = if throttled || next >= end {
             Vec::new()
@@ -296,7 +300,7 @@ impl<S: Storage> Raft<S> {
     fn maybe_send_snapshot(&mut self, at: usize) -> Result<bool, StorageError> {
         let progress = self.tracker.progress.at_mut(at);
         if !progress.recent_active {
-            return Ok(false); // nobody there to take it
+            return Ok(false); // the follower seems to be down
         }
         let snapshot = match self.log.unstable.snapshot.clone() {
             Some(snapshot) => snapshot,
@@ -320,7 +324,7 @@ impl<S: Storage> Raft<S> {
         let Some(progress) = self.tracker.progress.get_mut(to) else {
             return;
         };
-        // The member may lack entries behind `matched`; it must not commit what it does not have.
+        // The follower's log may differ after `matched`, so it must not commit beyond that.
         let commit = progress.matched.min(self.log.commit);
         progress.sent_commit(commit);
         self.send(to, MessageBody::Heartbeat { commit, context });
@@ -354,8 +358,8 @@ impl<S: Storage> Raft<S> {
     /// Appends proposals. Returns whether they fit the limit on uncommitted bytes.
     pub(crate) fn append_proposals(&mut self, payloads: impl Proposed) -> bool {
         let bytes: u64 = payloads.as_ref().iter().map(|payload| payload.len() as u64).sum();
-        // One proposal more than the limit allows is taken, and empty ones always: a leader's first entry and
-        // the leaving of a joint configuration must not be stopped by it.
+        // A proposal may exceed the limit if no other is outstanding. Empty proposals are always accepted: the limit
+        // must not block a leader's first entry, or the entry that leaves a joint configuration.
         if bytes > 0
             && self.uncommitted_bytes > 0
             && self.uncommitted_bytes.saturating_add(bytes) > self.config.max_uncommitted_bytes
@@ -364,15 +368,15 @@ impl<S: Storage> Raft<S> {
         }
         self.uncommitted_bytes = self.uncommitted_bytes.saturating_add(bytes);
         let index = self.log.append_new(self.term, payloads);
-        // The leader's own acknowledgement counts once its entries are durable, like everybody's (thesis §10.2.1).
-        // Gathering: the report that they are is the acknowledgement of all of the turn.
+        // The leader counts towards the quorum only once its own entries are durable (thesis §10.2.1). With
+        // `gather_appends`, `own_append_done` acknowledges the whole batch instead of one message per proposal.
         if !self.config.gather_appends {
             self.send(self.id, MessageBody::AppendResponse { index, reject: None });
         }
         true
     }
 
-    /// Entries up to `index` that this member appended in its present term are durable.
+    /// Records that the entries up to `index`, which this member appended in its current term, are durable.
     pub(crate) fn own_append_done(&mut self, index: Index) -> Result<(), StepError> {
         if self.config.gather_appends
             && self.role == Role::Leader
@@ -391,8 +395,8 @@ impl<S: Storage> Raft<S> {
         self.leave_joint_if_due()
     }
 
-    /// Every leader must leave a joint configuration once it has applied the entry that began it. That is refused
-    /// during a transfer of leadership, and tried again when the transfer ends.
+    /// Proposes to leave an auto-leave joint configuration once the entry that entered it is applied. The proposal is
+    /// refused during a leadership transfer, and is retried when the transfer ends.
     pub(crate) fn leave_joint_if_due(&mut self) -> Result<(), StepError> {
         if !self.tracker.config.auto_leave
             || self.log.applied < self.pending_conf_index
@@ -439,7 +443,7 @@ impl<S: Storage> Raft<S> {
             return Ok(state);
         }
         if self.maybe_commit()? {
-            // A smaller quorum commits more.
+            // The new quorum has committed more entries: tell the followers.
             self.broadcast_append()?;
         } else {
             // New members are probed at once.

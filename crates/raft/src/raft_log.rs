@@ -1,4 +1,5 @@
-//! The log as the core sees it: stable entries in storage, unstable ones in memory, and the positions.
+//! The Raft log: durable entries in `Storage`, followed by unstable ones in memory, with the commit and applied
+//! indexes.
 //!
 //! Invariant: `applied <= applying <= commit <= last`.
 
@@ -14,15 +15,15 @@ pub(crate) fn payload_bytes(entry: &Entry) -> u64 {
     entry.payload.len() as u64
 }
 
-/// What an entry counts beside its payload.
+/// Bytes added to each entry's payload in size limits, so that empty entries count too.
 const ENTRY_OVERHEAD: u64 = 12;
 
-/// Bytes of an entry on its way, as limits on messages and on applying count them: never zero.
+/// The size of an entry in the limits on messages and on applying. Never zero.
 fn entry_bytes(entry: &Entry) -> u64 {
     ENTRY_OVERHEAD + payload_bytes(entry)
 }
 
-/// See [`payload_bytes`] and [`entry_bytes`].
+/// The sums of [`payload_bytes`] and of [`entry_bytes`].
 pub(crate) fn total_bytes(entries: &[Entry]) -> (u64, u64) {
     let payload = entries.iter().map(payload_bytes).sum();
     (payload, payload + ENTRY_OVERHEAD * entries.len() as u64)
@@ -35,10 +36,10 @@ pub(crate) struct RaftLog<S> {
     /// The last entry handed out to be applied.
     applying: Index,
     pub(crate) applied: Index,
-    /// Limit on, and amount of, payload bytes handed out and not reported applied.
+    /// The limit on bytes that are handed out but not yet reported as applied, and their current amount.
     applying_bytes_max: u64,
     applying_bytes: u64,
-    /// No more is handed out until some of it is applied.
+    /// Whether handing out committed entries is paused until more are reported as applied.
     applying_paused: bool,
 }
 
@@ -66,7 +67,7 @@ impl<S: Storage> RaftLog<S> {
         }
     }
 
-    /// Known without storage: the unstable part begins behind storage's last index.
+    /// Needs no storage access, because the unstable part begins right after storage's last index.
     pub(crate) fn last_index(&self) -> Index {
         self.unstable.end().prev()
     }
@@ -79,7 +80,7 @@ impl<S: Storage> RaftLog<S> {
         if index > last {
             return Err(StorageError::Unavailable { last, asked: index });
         }
-        // The position before the first entry is known too: an append's previous entry may stand there.
+        // The term just before the first entry is known too, because an append may name it as its previous entry.
         let first = self.first_index()?;
         if index.next() < first {
             return Err(StorageError::Compacted { first, asked: index });
@@ -87,7 +88,7 @@ impl<S: Storage> RaftLog<S> {
         self.storage.term(index).map_err(|error| self.lost(error))
     }
 
-    /// What storage was told to keep and does not have is lost, not merely unavailable.
+    /// Turns `Unavailable` into `LostTail`, for an index that storage had reported durable.
     fn lost(&self, error: StorageError) -> StorageError {
         match error {
             StorageError::Unavailable { last, .. } => StorageError::LostTail {
@@ -127,7 +128,7 @@ impl<S: Storage> RaftLog<S> {
         self.last_index()
     }
 
-    /// Appends entries that a leader sent; replaces what stands there.
+    /// Appends entries from the leader, replacing any conflicting ones.
     fn append(&mut self, entries: Vec<Entry>) {
         if let Some(first) = entries.first() {
             assert!(
@@ -153,7 +154,7 @@ impl<S: Storage> RaftLog<S> {
             return Ok(None);
         }
         let last_new = Index(prev.0 + entries.len() as u64);
-        // What this log does not reach yet need not be compared.
+        // Only entries at indexes that this log already has can conflict.
         let known = (self.last_index().0 - prev.0).min(entries.len() as u64) as usize;
         let mut agreed = 0;
         while agreed < known && self.matches(entries[agreed].index, entries[agreed].term)? {
@@ -212,7 +213,7 @@ impl<S: Storage> RaftLog<S> {
         self.slice_into(low, end, max_bytes, Vec::new())
     }
 
-    /// [`RaftLog::slice`], in a vector that is empty now.
+    /// Like [`RaftLog::slice`], but reuses the empty vector `found`.
     pub(crate) fn slice_into(
         &self,
         low: Index,
@@ -270,8 +271,8 @@ impl<S: Storage> RaftLog<S> {
             && self.appliable(allow_unstable) > self.applying
     }
 
-    /// Committed entries to be applied next, within the limit. A snapshot goes first.
-    /// They come in `into`, which is empty now; to be asked for when there are some.
+    /// Returns the next committed entries to apply, within the size limit, in the empty vector `into`. Call it only if
+    /// `has_next_committed`, which is false while a snapshot is waiting to be installed.
     pub(crate) fn next_committed(
         &self,
         allow_unstable: bool,
@@ -286,7 +287,7 @@ impl<S: Storage> RaftLog<S> {
         )
     }
 
-    /// Entries up to `last`, with `bytes` of payload, were handed out.
+    /// Records that the entries up to `last`, of `bytes` in total, were handed out for applying.
     pub(crate) fn accept_applying(&mut self, last: Index, bytes: u64, allow_unstable: bool) {
         assert!(
             last <= self.commit,
@@ -295,7 +296,7 @@ impl<S: Storage> RaftLog<S> {
         );
         self.applying = last;
         self.applying_bytes += bytes;
-        // A batch that was cut short used up the room.
+        // If the batch was cut short, the next entry did not fit the limit.
         self.applying_paused =
             self.applying_bytes >= self.applying_bytes_max || last < self.appliable(allow_unstable);
     }
@@ -324,7 +325,7 @@ impl<S: Storage> RaftLog<S> {
     }
 }
 
-/// Storage answers a request for `[low, end)` with entries from `low` on, at least one, without gaps.
+/// Checks storage's result for `[low, end)`: at least one entry, starting at `low`, without gaps.
 fn check_slice(found: &[Entry], low: Index, end: Index) -> Result<(), StorageError> {
     let fits = match (found.first(), found.last()) {
         (Some(first), Some(last)) => {

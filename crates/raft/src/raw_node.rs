@@ -1,4 +1,4 @@
-//! The interface of the core: what a driver calls.
+//! [`RawNode`], the interface through which an application drives one member of a Raft group.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -17,15 +17,16 @@ use crate::{
     SoftState, StartError, Status, StepError, Storage, StorageError, Term,
 };
 
-/// A member of a Raft group.
+/// One member of a Raft group.
 ///
-/// The driver's loop: give it messages, ticks and proposals; take a [`Ready`] while [`RawNode::has_ready`]; do
-/// its work; report it done. See [`Ready`] for what must be durable before what may be sent.
+/// The driver passes it messages ([`RawNode::step`]), ticks ([`RawNode::tick`]) and proposals ([`RawNode::propose`]).
+/// While [`RawNode::has_ready`] is true, it takes a [`Ready`], carries out its work, and reports that with
+/// [`RawNode::advance`]. The [guide](crate::guide) has a complete example.
 pub struct RawNode<S: Storage> {
     pub(crate) raft: Raft<S>,
     seen_soft_state: SoftState,
     seen_hard_state: HardState,
-    /// Synchronous driving: what [`RawNode::advance`] has to do.
+    /// With synchronous writes: the completions that [`RawNode::advance`] must report.
     on_advance: OnAdvance,
     /// Batches handed out to be applied: last index, limit bytes, payload bytes.
     applying: VecDeque<(Index, u64, u64)>,
@@ -39,13 +40,13 @@ struct OnAdvance {
 }
 
 impl<S: Storage> RawNode<S> {
-    /// A member as storage left it.
+    /// Creates a member from the state in `storage`. It starts as a follower.
     ///
     /// # Errors
     ///
-    /// [`StartError`] if the settings cannot work, or if storage fails or contradicts itself: a hard state or an
-    /// applied index past the end of the log means that its tail was lost. Such a member must not run; it could
-    /// take back what it acknowledged.
+    /// [`StartError`] if the settings are invalid, or if storage fails or is inconsistent. For example, a commit or
+    /// applied index past the end of the log means that entries were lost. Such a member must not run, because it may
+    /// have acknowledged them.
     pub fn new(config: Config, storage: S) -> Result<Self, StartError> {
         config.validate()?;
         let raft = Raft::new(config, storage)?;
@@ -63,12 +64,12 @@ impl<S: Storage> RawNode<S> {
         &self.raft.log.storage
     }
 
-    /// The storage, to append what a Ready asked for.
+    /// Mutable access to the storage, for writing a Ready's [`AppendWork`].
     pub fn storage_mut(&mut self) -> &mut S {
         &mut self.raft.log.storage
     }
 
-    /// One tick of the application's clock.
+    /// Advances the logical clock by one tick, which drives election timeouts and heartbeats.
     ///
     /// # Errors
     ///
@@ -87,24 +88,25 @@ impl<S: Storage> RawNode<S> {
         self.raft.start_election()
     }
 
-    /// Takes a message of a peer, or one of this member's own `responses`.
+    /// Handles a message from a peer, or one of the [`AppendWork::responses`] that this member addressed to itself.
     ///
     /// # Errors
     ///
     /// [`StepError::Contradiction`] and [`StepError::Storage`] must stop the member: going on could lose
     /// committed entries. [`StepError::Propose`] refuses a proposal that a follower passed on.
     pub fn step(&mut self, message: Message) -> Result<(), StepError> {
-        // A member steps its own responses. It makes requests of itself through other methods, so a request that claims
-        // to be its own is false.
+        // The only messages that a member sends to itself are responses. Drop anything else that claims to come from
+        // it.
         if message.from == self.raft.id && !message.body.may_be_own() {
             return Ok(());
         }
         self.raft.step(message)
     }
 
-    /// Puts an applied membership change into effect and returns the configuration, to be stored. To be called for
-    /// every [`crate::Payload::ConfChange`] that is applied, before [`RawNode::apply_done`] of its index. A change that
-    /// the application decides to void is applied with every `replica` set to zero.
+    /// Puts a committed membership change into effect, and returns the new configuration, which the driver must store.
+    ///
+    /// Call this for every [`crate::Payload::ConfChange`] that is applied, before reporting its index as applied. To
+    /// cancel a change, apply it with every `replica` set to zero.
     ///
     /// If the last member is removed, the group has ended.
     ///
@@ -125,8 +127,8 @@ impl<S: Storage> RawNode<S> {
         self.raft.switch_to(config, progress)
     }
 
-    /// Asks for a read index; the answer is a [`crate::ReadState`] with this context. A follower asks its leader;
-    /// without one the request is lost.
+    /// Requests a read index for linearizable reads. A later [`Ready`] contains a [`crate::ReadState`] with this
+    /// context. A follower forwards the request to its leader, or drops it if it knows none, so retry after a timeout.
     ///
     /// # Errors
     ///
@@ -162,18 +164,19 @@ impl<S: Storage> RawNode<S> {
         })
     }
 
-    /// Forgets the leader (a follower grants pre-votes at once). Ignored by leaders and with leases (L4).
+    /// Makes a follower forget its leader, so that it grants votes and pre-votes at once. Use this when the leader is
+    /// known to be down. Ignored on a leader and with lease-based reads (L4).
     ///
     /// # Errors
     ///
-    /// None today; kept for what a later version may check.
+    /// Currently never fails.
     pub fn forget_leader(&mut self) -> Result<(), StepError> {
         self.raft.forget_leader();
         Ok(())
     }
 
-    /// Tells a follower that the entry with this index and term is committed, which its driver has learnt in another way
-    /// than by the core's messages. If the log lacks that entry, nothing happens.
+    /// Tells a follower that the entry with this index and term is committed, for a driver that has learned this
+    /// outside of Raft's messages. Has no effect if the log does not contain that entry.
     ///
     /// # Errors
     ///
@@ -186,7 +189,8 @@ impl<S: Storage> RawNode<S> {
         Ok(())
     }
 
-    /// Messages to `peer` may have been lost: it is probed instead of pipelined to.
+    /// Reports that messages to `peer` may have been lost. The leader stops pipelining appends to it and probes
+    /// instead.
     pub fn report_unreachable(&mut self, peer: ReplicaId) {
         if self.raft.role == Role::Leader
             && let Some(progress) = self.raft.tracker.progress.get_mut(peer)
@@ -195,7 +199,8 @@ impl<S: Storage> RawNode<S> {
         }
     }
 
-    /// The snapshot sent to `peer` arrived, or failed.
+    /// Reports whether the snapshot sent to `peer` arrived. The leader sends that peer no entries until it gets this
+    /// report or the peer's acknowledgement.
     pub fn report_snapshot(&mut self, peer: ReplicaId, ok: bool) {
         if self.raft.role != Role::Leader {
             return;
@@ -207,11 +212,11 @@ impl<S: Storage> RawNode<S> {
             return;
         }
         if !ok {
-            // Probe from what it had before, not from where the snapshot would have put it.
+            // Probe from the old match index, not from the snapshot's index.
             progress.pending_snapshot = Index(0);
         }
         progress.become_probe();
-        // The next append waits for its answer (arrived) or for a heartbeat's (failed).
+        // Wait for the peer's acknowledgement or, after a failure, its next heartbeat response.
         progress.flow_paused = true;
     }
 
@@ -230,21 +235,26 @@ impl<S: Storage> RawNode<S> {
             || raft.log.has_next_committed(self.allow_unstable())
     }
 
-    /// With synchronous driving entries are durable before the same Ready's commits are applied.
+    /// Whether entries may be handed out for applying before they are durable. A synchronous driver stores a Ready's
+    /// entries before it applies any.
     fn allow_unstable(&self) -> bool {
         !self.raft.config.async_storage_writes
     }
 
-    /// Takes the turn's work.
+    /// Takes the work that has accumulated since the last call.
     ///
     /// # Errors
     ///
     /// [`StepError::Storage`] if entries cannot be read; the member must stop.
+    ///
+    /// # Panics
+    ///
+    /// With synchronous writes, may panic if [`RawNode::advance`] was not called for the previous Ready.
     pub fn ready(&mut self) -> Result<Ready, StepError> {
         self.ready_with(&mut Buffers::default())
     }
 
-    /// Takes the turn's work in vectors of `buffers`, as far as there are some.
+    /// Like [`RawNode::ready`], but takes its vectors from the pool `buffers` where possible.
     ///
     /// # Errors
     ///
@@ -296,7 +306,7 @@ impl<S: Storage> RawNode<S> {
         }
         let snapshot = raft.log.unstable.next_snapshot().cloned().map(Box::new);
         let responses = buffers.take_messages(&mut raft.after_append);
-        // Everything in memory that is not known to be durable will be, once this work is done.
+        // Once this work is done, all entries that are unstable now are durable.
         let unstable = !raft.log.unstable.entries.is_empty();
         let installed = snapshot.as_ref().map(|snapshot| snapshot.meta.index);
         if entries.is_empty() && snapshot.is_none() && hard_state == seen && responses.is_empty() {
@@ -332,7 +342,7 @@ impl<S: Storage> RawNode<S> {
         Some(work)
     }
 
-    /// Synchronous driving: all of the last Ready is done (durable, sent, applied).
+    /// Reports that the last Ready was stored, sent and applied. Only for synchronous writes.
     ///
     /// # Errors
     ///
@@ -351,14 +361,15 @@ impl<S: Storage> RawNode<S> {
         Ok(())
     }
 
-    /// Asynchronous driving: an append is durable and its responses were handed on.
+    /// Reports that an [`AppendWork`] is durable and its responses were sent or stepped. Only with
+    /// [`Config::async_storage_writes`].
     ///
     /// # Errors
     ///
     /// As [`RawNode::step`].
     pub fn append_done(&mut self, done: AppendDone) -> Result<(), StepError> {
-        // In a later term the entries may have been replaced by others of the same index and even, after a
-        // round trip of leaders, be on their way again: only this term's attestation is sure to mean these.
+        // Ignore completions from an earlier term. Their entries may since have been overwritten, and even restored by
+        // a later leader with the new write still in progress (the ABA problem).
         if done.term == self.raft.term
             && let Some((index, term)) = done.last
         {
@@ -371,8 +382,8 @@ impl<S: Storage> RawNode<S> {
         Ok(())
     }
 
-    /// Asynchronous driving: committed entries up to `index` are applied. A batch that was handed out counts against
-    /// the limits until all of it is.
+    /// Reports that the committed entries up to `index` are applied. Only with [`Config::async_storage_writes`]. An
+    /// [`ApplyWork`] counts against the size limits until all of its entries are applied.
     ///
     /// # Errors
     ///
@@ -397,22 +408,21 @@ impl<S: Storage> RawNode<S> {
         Status::of(&self.raft)
     }
 
-    /// Changes [`Config::priority`]; it counts from the next election timeout that is drawn. A value for which the
-    /// longest timeout would not fit 32 bits is cut to the highest that does.
+    /// Changes [`Config::priority`], starting with the next randomized election timeout. The value is capped so that
+    /// the longest timeout fits in 32 bits.
     pub fn set_priority(&mut self, priority: u8) {
         let config = &mut self.raft.config;
         let most = u32::MAX / config.election_ticks - 2;
         config.priority = u8::try_from(most).map_or(priority, |most| priority.min(most));
     }
 
-    /// Whether a candidate asks members that have not answered again with every heartbeat interval (Raft paper §5.1),
-    /// so that a lost request does not cost an election timeout. It does, unless told otherwise; the reference asks
-    /// once.
+    /// Sets whether a candidate resends unanswered vote requests every heartbeat interval (Raft paper §5.1), so that a
+    /// lost request does not cost an election timeout. On by default; etcd sends each request once.
     pub fn set_repeated_vote_requests(&mut self, repeated: bool) {
         self.raft.repeats_vote_requests = repeated;
     }
 
-    /// This member.
+    /// The id of this member.
     #[must_use]
     pub fn id(&self) -> ReplicaId {
         self.raft.id
@@ -430,13 +440,13 @@ impl<S: Storage> RawNode<S> {
         self.raft.vote
     }
 
-    /// The role.
+    /// The current role.
     #[must_use]
     pub fn role(&self) -> Role {
         self.raft.role
     }
 
-    /// The known leader.
+    /// The current leader, if known.
     #[must_use]
     pub fn leader(&self) -> Option<ReplicaId> {
         self.raft.leader
@@ -507,7 +517,7 @@ impl<S: Storage> RawNode<S> {
         self.raft.transferee
     }
 
-    /// The leader's view of `peer`. `None` unless leader and `peer` a member.
+    /// The replication progress of `peer`. `None` unless this member is the leader and `peer` is in the group.
     #[must_use]
     pub fn progress(&self, peer: ReplicaId) -> Option<ProgressView> {
         if self.raft.role != Role::Leader {
@@ -528,7 +538,7 @@ impl<S: Storage> RawNode<S> {
         self.raft.tracker.conf_state()
     }
 
-    /// Whether `acked` holds a quorum (of both halves when joint).
+    /// Whether the members for which `acked` is true form a quorum (of both halves, in a joint configuration).
     #[must_use]
     pub fn is_quorum(&self, acked: &dyn Fn(ReplicaId) -> bool) -> bool {
         self.raft.tracker.config.voters.vote_result(|id| Some(acked(id))) == VoteResult::Won

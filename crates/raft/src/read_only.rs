@@ -1,4 +1,8 @@
-//! Reads that wait for a round of heartbeats to confirm the leader (Raft paper §8, thesis §6.4).
+//! The queue of read index requests (Raft paper §8, thesis §6.4).
+//!
+//! The leader records its commit index for each request, and attaches the request's context to a round of heartbeats.
+//! When a quorum has responded, no newer leader can have existed when the request arrived, so the read is linearizable
+//! once that index is applied.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -46,7 +50,8 @@ impl ReadOnly {
             .rposition(|pending| pending.request.context == context)
     }
 
-    /// A member acknowledged the heartbeat that carried `context`. Returns who has, if it is still waited for.
+    /// Records that `from` responded to the heartbeat with `context`. Returns all members that have responded, or
+    /// `None` if the request is not pending.
     pub(crate) fn acknowledge(&mut self, from: ReplicaId, context: ReadContext) -> Option<&[ReplicaId]> {
         let at = self.position(context)?;
         let acks = &mut self.queue[at].acks;
@@ -68,7 +73,7 @@ impl ReadOnly {
         }
     }
 
-    /// What heartbeats carry: the newest context waits for everything before it.
+    /// The context for the next heartbeats. Confirming the newest request confirms all earlier ones too.
     pub(crate) fn newest(&self) -> Option<ReadContext> {
         self.queue.back().map(|pending| pending.request.context)
     }

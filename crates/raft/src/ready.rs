@@ -1,48 +1,53 @@
-//! What a turn of the core asks of its driver, in the order in which it must be done.
+//! [`Ready`], the batch of work that a member hands to its driver.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use crate::{Entry, HardState, Index, Message, ReadContext, ReplicaId, Snapshot, Term};
 
-/// One turn's work. The type says what must be durable before what may be sent.
+/// A batch of work for the driver, returned by [`crate::RawNode::ready`].
+///
+/// Messages are split by when they may be sent: `send_now` at once, and [`AppendWork::responses`] only after the write
+/// is durable. See the [guide](crate::guide) for the order of the steps.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Ready {
     /// Set when the role or the known leader changed. Not to be stored.
     pub soft_state: Option<SoftState>,
     /// Reads that may be answered once their index is applied.
     pub read_states: Vec<ReadState>,
-    /// May be sent at once, before anything is durable (thesis 10.2.1).
+    /// Messages that may be sent at once, before anything is durable (thesis §10.2.1).
     pub send_now: Vec<Message>,
-    /// Must become durable; its messages may be sent only then.
+    /// State to write to stable storage, with the messages that must wait for that write.
     pub append: Option<AppendWork>,
-    /// Committed (and, unless configured otherwise, locally durable) entries to apply, in order.
+    /// Committed entries to apply, in order. With synchronous writes, store `append` first. With asynchronous writes,
+    /// the entries are already durable on this member.
     pub apply: Option<ApplyWork>,
 }
 
-/// Work for the log. Pieces are done in the order in which they were handed out.
+/// One atomic write to stable storage. Writes must be done in the order in which they were handed out.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct AppendWork {
-    /// To be stored when set.
+    /// The hard state to store, if it changed.
     pub hard_state: Option<HardState>,
-    /// To be appended; an entry at an index that exists replaces it and cuts all behind it.
+    /// Entries to append. If they overlap the log, truncate it at the first new index.
     pub entries: Vec<Entry>,
-    /// To be installed before `entries`; replaces the log.
+    /// A snapshot to install before appending `entries`. It replaces the whole log.
     pub snapshot: Option<Box<Snapshot>>,
     /// Whether the work must be synced before `responses` may go out. False only when nothing but the
     /// commit index changed.
     pub must_sync: bool,
-    /// To be sent once durable; those addressed to this member are stepped into it.
+    /// Messages to send once the write is durable. Pass those addressed to this member to [`crate::RawNode::step`].
     pub responses: Vec<Message>,
-    /// To be given back with [`crate::RawNode::append_done`] once durable, after `responses`.
+    /// With asynchronous writes: pass this to [`crate::RawNode::append_done`] once the write is durable, after handling
+    /// `responses`.
     pub done: Option<AppendDone>,
 }
 
-/// Proof that an [`AppendWork`] is durable. Given back, it is the acknowledgement of a leader that gathers appends
-/// ([`crate::Config::gather_appends`]).
+/// A receipt for an [`AppendWork`], which the driver returns once the write is durable. With
+/// [`crate::Config::gather_appends`] it also serves as the leader's own acknowledgement of its entries.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AppendDone {
-    /// The member's term when the work was handed out; stale completions are recognised by it.
+    /// The member's term when the work was handed out. Used to detect stale completions.
     pub term: Term,
     /// The last entry then in the log, and its term; `None` when only a snapshot was installed.
     pub last: Option<(Index, Term)>,
@@ -53,7 +58,7 @@ pub struct AppendDone {
 /// Work for the state machine.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ApplyWork {
-    /// Contiguous, starting behind the last that was handed out.
+    /// The entries to apply. They continue without a gap from the previous batch.
     pub entries: Vec<Entry>,
 }
 
@@ -62,11 +67,11 @@ pub struct ApplyWork {
 pub struct ReadState {
     /// Reads may be answered once this is applied.
     pub index: Index,
-    /// The batch.
+    /// The context that was passed to [`crate::RawNode::read_index`].
     pub context: ReadContext,
 }
 
-/// Volatile state that callers like to watch.
+/// Volatile state that is useful to observe, but need not be stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SoftState {
     /// The known leader.
@@ -85,6 +90,6 @@ pub enum Role {
     PreCandidate,
     /// Asks for votes.
     Candidate,
-    /// Leads.
+    /// Accepts proposals and replicates the log.
     Leader,
 }

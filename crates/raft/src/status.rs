@@ -1,4 +1,4 @@
-//! What a member tells about itself.
+//! Read-only views of a member's state, for monitoring and tests.
 
 use alloc::vec::Vec;
 
@@ -21,9 +21,9 @@ pub struct Status {
     pub last_index: Index,
     /// The configuration in effect.
     pub conf_state: ConfState,
-    /// Who leadership is being handed to.
+    /// The target of the leadership transfer in progress, if any.
     pub transferring_to: Option<ReplicaId>,
-    /// On a leader every member with its progress, ascending; empty elsewhere.
+    /// On a leader, the progress of every member in ascending order of id. Empty in other roles.
     pub progress: Vec<(ReplicaId, ProgressView)>,
 }
 
@@ -51,24 +51,24 @@ impl Status {
 /// A follower as its leader sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ProgressView {
-    /// The last index known to be stored there.
+    /// The last index known to be stored on the follower.
     pub matched: Index,
     /// The next index to send.
     pub next: Index,
-    /// Probe, replicate or snapshot.
+    /// How the leader replicates to the follower.
     pub state: ProgressState,
-    /// Heard from since the last check-quorum.
+    /// Whether the leader has heard from the follower since the last quorum check.
     pub recent_active: bool,
-    /// Receives entries but has no vote.
+    /// Whether the member is a learner, which receives entries but does not vote.
     pub is_learner: bool,
 }
 
-/// How a leader feeds a follower.
+/// How a leader replicates its log to a follower.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ProgressState {
-    /// One append per heartbeat until the match is known.
+    /// The match index is unknown. The leader sends one append at a time until it is found.
     Probe,
-    /// Optimistic pipelining.
+    /// The leader pipelines appends, without waiting for each response.
     Replicate,
     /// Waiting for a snapshot to be installed.
     Snapshot,

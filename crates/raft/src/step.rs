@@ -1,10 +1,11 @@
-//! Handles a message: first its term, then votes, then what depends on the role.
+//! The entry point for incoming messages. Drops invalid ones, compares terms, answers vote requests, and dispatches the
+//! rest by role.
 
 use crate::raft::Raft;
 use crate::{Message, MessageBody, ReplicaId, Role, StepError, Storage, Term};
 
 impl<S: Storage> Raft<S> {
-    /// Takes a message of a peer or, once it is durable, one of this member's own answers.
+    /// Handles a message from a peer, or a response that this member addressed to itself.
     pub(crate) fn step(&mut self, message: Message) -> Result<(), StepError> {
         // Responses from a sender that is not a member are ignored with their term: a removed member must not depose
         // the leader by them. Its requests are handled, because it may be a member that was added without this one
@@ -15,7 +16,7 @@ impl<S: Storage> Raft<S> {
         if message.term == Term(0) && !message.body.may_lack_term() {
             return Ok(());
         }
-        // From nobody, for another, or of a term that could not be counted on from.
+        // Drop messages without a sender, for another member, or with a term that could overflow.
         if message.from == ReplicaId(0) || message.to != self.id || message.term >= Term::LIMIT {
             return Ok(());
         }
@@ -51,8 +52,8 @@ impl<S: Storage> Raft<S> {
     fn higher_term(&mut self, message: &Message) -> bool {
         match message.body {
             MessageBody::Vote { transfer, .. } | MessageBody::PreVote { transfer, .. } => {
-                // While a leader is heard its followers do not help to depose it (thesis §4.2.3, §6.4.1), unless
-                // it wants to be.
+                // A member that hears from a leader ignores vote requests (thesis §4.2.3, §6.4.1), unless that leader
+                // asked for the election to transfer leadership.
                 let hears_leader = self.config.check_quorum
                     && self.leader.is_some()
                     && self.election_elapsed < self.config.election_ticks;
@@ -73,11 +74,12 @@ impl<S: Storage> Raft<S> {
         true
     }
 
-    /// A message of an earlier term.
+    /// Handles a message from an earlier term.
     fn lower_term(&mut self, message: &Message) {
         match message.body {
-            // With pre-vote or check-quorum this member may be stuck at a term that the leader has not heard of:
-            // it neither follows that leader nor disturbs it by campaigning. Answering tells it the term.
+            // This member may have reached a higher term while it was partitioned. With pre-vote or check-quorum its
+            // campaigns are ignored, so it could never rejoin. This response makes the old leader step down and learn
+            // the term.
             MessageBody::Heartbeat { .. } | MessageBody::Append { .. }
                 if self.config.check_quorum || self.config.pre_vote =>
             {
@@ -87,7 +89,8 @@ impl<S: Storage> Raft<S> {
                 };
                 self.send(message.from, body);
             }
-            // Before pre-vote a candidate of a low term could wait for ever for an answer.
+            // Reject explicitly, so that a pre-candidate with a lower term learns the current one and does not wait
+            // forever.
             MessageBody::PreVote { .. } => {
                 self.send(message.from, MessageBody::PreVoteResponse { reject: true })
             }
@@ -95,7 +98,8 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Grants a vote once per term, to a log at least as new as its own (Raft paper §5.2, §5.4.1).
+    /// Answers a vote or pre-vote request. A member votes at most once per term, and only for a candidate whose log is
+    /// at least as up to date as its own (Raft paper §5.2, §5.4.1).
     fn vote_asked(
         &mut self,
         from: ReplicaId,
@@ -116,7 +120,7 @@ impl<S: Storage> Raft<S> {
             }
         };
         if grant {
-            // The answer carries the asked term: a pre-vote does not raise this member's.
+            // Respond with the request's term, because a pre-vote does not raise this member's own term.
             self.send_in(term, from, answer(false));
             if !pre {
                 self.election_elapsed = 0;

@@ -1,25 +1,24 @@
-//! What the core reads from the application's stable storage.
+//! The [`Storage`] trait, through which Raft reads the application's stable storage.
 
 use alloc::vec::Vec;
 
 use crate::{ConfState, Entry, HardState, Index, Snapshot, StorageError, Term};
 
-/// Read access to the stable part of the log: what the driver has stored of the [`crate::AppendWork`]s that it was
-/// given. Positions are inclusive unless named `end`.
+/// Read access to the durable part of the log. Raft never writes through this trait: the driver stores each
+/// [`crate::AppendWork`] itself. Index ranges are inclusive, except for arguments named `end`.
 ///
-/// Every implementation should pass [`crate::storage_suite::check`]. Errors other than
-/// [`StorageError::SnapshotTemporarilyUnavailable`], and [`StorageError::Compacted`] for a position that a lagging
-/// follower needs, end the member.
+/// Every implementation should pass [`crate::storage_suite::check`]. All errors are fatal to the member, except
+/// [`StorageError::SnapshotTemporarilyUnavailable`], and [`StorageError::Compacted`] for an index that a lagging
+/// follower needs.
 pub trait Storage {
-    /// What was durable when the process started: the hard state, and the configuration at the applied index with
-    /// which the member starts. Read once.
+    /// Returns the stored hard state, and the configuration as of [`crate::Config::applied`]. Called once, at startup.
     ///
     /// # Errors
     ///
     /// If it cannot be read.
     fn initial_state(&self) -> Result<(HardState, ConfState), StorageError>;
-    /// Adds to `found` the entries in `[low, end)`: at least one, then as many as fit `max_bytes` of payload.
-    /// After an error `found` is of no use.
+    /// Appends the entries in `[low, end)` to `found`: at least one, then as many as fit in `max_bytes` of payload.
+    /// After an error, the contents of `found` are unspecified.
     ///
     /// # Errors
     ///
@@ -49,7 +48,8 @@ pub trait Storage {
     ///
     /// If it cannot be read.
     fn last_index(&self) -> Result<Index, StorageError>;
-    /// A snapshot for a follower whose log position is compacted: of any applied index from `first_index - 1` on.
+    /// Returns a snapshot for a follower that needs compacted entries. It may be at any applied index from `first_index
+    /// - 1` on.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! What every [`Storage`] must do, to be run from the tests of an implementation.
+//! A conformance test suite for implementations of [`Storage`]. Run it from your own tests.
 //!
 //! ```
 //! use quorate_raft::{MemStorage, storage_suite};
@@ -22,11 +22,11 @@ use crate::{
     Storage, StorageError, Term,
 };
 
-/// How the suite changes what it reads. The methods do what a driver does with a [`crate::Ready`]; they may panic
-/// when the implementation fails.
+/// The write operations that the suite needs. They correspond to what a driver does with a [`crate::Ready`], and may
+/// panic if the implementation fails.
 pub trait TestStorage: Storage + Sized {
-    /// Stores entries; those at positions that exist replace them and cut everything behind. There is no gap, and
-    /// none is compacted.
+    /// Appends entries, first truncating the log if they overlap it. The suite leaves no gap, and passes no compacted
+    /// index.
     fn append(&mut self, entries: &[Entry]);
     /// Stores the hard state.
     fn set_hard_state(&mut self, hard_state: HardState);
@@ -35,7 +35,7 @@ pub trait TestStorage: Storage + Sized {
     /// Makes `snapshot` the newest snapshot and the configuration that a restart finds, and forgets the entries up
     /// to its index, keeping that one's term.
     fn compact(&mut self, snapshot: Snapshot);
-    /// Ends the process in order and starts it again.
+    /// Closes the storage cleanly and opens it again, as in a restart.
     #[must_use]
     fn reopen(self) -> Self;
 }
@@ -71,10 +71,10 @@ impl TestStorage for MemStorage {
     }
 }
 
-/// A claim that did not hold.
+/// A violation of the [`Storage`] contract.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// What should be.
+    /// The rule that was violated.
     pub claim: &'static str,
     /// What was done, expected and found.
     pub found: String,
@@ -88,15 +88,15 @@ impl fmt::Display for Violation {
 
 impl core::error::Error for Violation {}
 
-/// Checks the storage that `open` makes, fresh and empty at each call.
+/// Runs the suite. `open` must return new, empty storage on each call.
 ///
 /// # Errors
 ///
-/// The first claim of [`Storage`]'s contract that does not hold.
+/// The first violation of the [`Storage`] contract that is found.
 ///
 /// # Panics
 ///
-/// Where the implementation's [`TestStorage`] does.
+/// If the implementation's [`TestStorage`] methods panic.
 pub fn check<S: TestStorage>(mut open: impl FnMut() -> S) -> Result<(), Violation> {
     starts_empty(&open())?;
     limits(open())?;
@@ -218,7 +218,7 @@ fn limits<S: TestStorage>(mut storage: S) -> Result<(), Violation> {
     let claim = "entries are added to those that the vector holds";
     expect(
         claim,
-        "entries(2, 4) behind 1",
+        "entries(2, 4) into a vector that holds entry 1",
         &(result, found),
         &(Ok(()), log[..3].to_vec()),
     )?;
@@ -244,7 +244,7 @@ fn limits<S: TestStorage>(mut storage: S) -> Result<(), Violation> {
 fn overwriting<S: TestStorage>(mut storage: S) -> Result<(), Violation> {
     storage.append(&entries(1, 5, 1));
     storage.append(&entries(3, 3, 2));
-    let claim = "an entry at a position that exists replaces it and cuts all behind";
+    let claim = "an entry at a position that exists replaces it and all later entries";
     expect(claim, "last_index", &storage.last_index(), &Ok(Index(3)))?;
     expect(claim, "term(3)", &storage.term(Index(3)), &Ok(Term(2)))?;
     let right = [entries(1, 2, 1), entries(3, 3, 2)].concat();
@@ -371,7 +371,7 @@ fn snapshots<S: TestStorage>(mut storage: S) -> Result<(), Violation> {
         expect(claim, "initial_state", &storage.initial_state(), &right)?;
     }
     storage.append(&entries(10, 11, 7));
-    let claim = "the log goes on behind a snapshot";
+    let claim = "the log continues after a snapshot";
     expect(
         claim,
         "entries(10, 12)",
@@ -419,7 +419,7 @@ fn arbitrary<S: TestStorage>(mut storage: S, seed: u64) -> Result<(), Violation>
                 let new = snapshot(last + 1 + below(3), term, 1 + below(4));
                 storage.install(new.clone());
                 TestStorage::install(&mut model, new);
-                format!("a snapshot behind {last}")
+                format!("a snapshot after {last}")
             }
             _ => {
                 storage = storage.reopen();

@@ -1,4 +1,4 @@
-//! The configuration in effect, and what the leader knows of each member.
+//! Tracks the current configuration, each member's replication progress, and the votes of an election.
 
 use alloc::vec::Vec;
 
@@ -7,14 +7,14 @@ use crate::progress::Progress;
 use crate::quorum::{JointConfig, MajorityConfig, VoteResult};
 use crate::{ConfState, Index, ReplicaId};
 
-/// Who takes part, and how.
+/// The voters and learners of a group.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TrackerConfig {
-    /// Who votes.
+    /// The voters.
     pub voters: JointConfig,
-    /// A joint configuration is left without a proposal of the application.
+    /// Whether the leader leaves the joint configuration automatically, without a proposal from the application.
     pub auto_leave: bool,
-    /// Who only receives, ascending.
+    /// The learners, in ascending order.
     pub learners: Vec<ReplicaId>,
     /// Outgoing voters that become learners on leaving, ascending.
     pub learners_next: Vec<ReplicaId>,
@@ -25,7 +25,7 @@ pub struct TrackerConfig {
 pub struct ProgressMap(Vec<(ReplicaId, Progress)>);
 
 impl ProgressMap {
-    /// Where a member stands in ascending order.
+    /// The member's position in the sorted list.
     #[inline]
     pub(crate) fn position(&self, id: ReplicaId) -> Option<usize> {
         self.0.iter().position(|(member, _)| *member == id)
@@ -100,7 +100,7 @@ pub struct Tracker {
 }
 
 impl Tracker {
-    /// No members yet.
+    /// Creates a tracker without members, with the given in-flight limits for each follower.
     #[must_use]
     pub fn new(inflight_messages_max: usize, inflight_bytes_max: u64) -> Self {
         Self {
@@ -112,7 +112,7 @@ impl Tracker {
         }
     }
 
-    /// The members of a stored configuration, each to be probed from `last_index`.
+    /// Returns a tracker with the same limits and the members of `state`, each to be probed from `last_index`.
     #[must_use]
     pub fn restore(&self, state: &ConfState, last_index: Index) -> Self {
         let mut restored = Self::new(self.inflight_messages_max, self.inflight_bytes_max);
@@ -134,8 +134,8 @@ impl Tracker {
         restored
     }
 
-    /// The progress of a new member. It is probed at the leader's last index; it counts as active, so that
-    /// check-quorum does not depose the leader before it could speak.
+    /// Creates the progress of a new member, to be probed at the leader's last index. It starts as active, so that
+    /// check-quorum does not depose the leader before the member has had a chance to respond.
     pub(crate) fn fresh(&self, last_index: Index, is_learner: bool) -> Progress {
         let inflights = self.inflights();
         let mut progress = Progress::new(Index(0), last_index.max(Index(1)), inflights, is_learner);
@@ -182,7 +182,7 @@ impl Tracker {
         self.votes.clear();
     }
 
-    /// The first answer of a voter counts.
+    /// Records a vote. Only a voter's first response counts.
     pub(crate) fn record_vote(&mut self, id: ReplicaId, granted: bool) {
         if self.votes.iter().all(|(voter, _)| *voter != id) {
             self.votes.push((id, granted));

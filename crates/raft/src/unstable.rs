@@ -11,17 +11,17 @@ use crate::{Entry, Index, Payload, Snapshot, Term};
 pub(crate) struct Unstable {
     pub(crate) snapshot: Option<Box<Snapshot>>,
     pub(crate) entries: Vec<Entry>,
-    /// Index of the first of `entries`, or where it would stand.
+    /// The index of the first of `entries`, or of the next entry if there are none.
     pub(crate) offset: Index,
     pub(crate) snapshot_in_progress: bool,
-    /// Entries below it were handed out. In `[offset, offset + entries.len()]`.
+    /// Entries below this index were handed out for writing. In `[offset, offset + entries.len()]`.
     pub(crate) offset_in_progress: Index,
-    /// The last entry that became durable, while it stands right before `offset`: what the next append is matched
-    /// against, most of the time.
+    /// The index and term of the last entry that became durable. The next append is usually matched against it, so
+    /// caching it saves a storage read.
     stable_last: (Index, Term),
 }
 
-/// Room for this many entries is kept when all are durable; more is given back, so that idle groups stay small.
+/// The capacity that is kept once all entries are durable. A larger vector is freed, so that idle groups stay small.
 const IDLE_ENTRIES: usize = 64;
 
 impl Unstable {
@@ -36,7 +36,7 @@ impl Unstable {
         }
     }
 
-    /// Behind the last entry.
+    /// The index after the last entry.
     #[inline]
     pub(crate) fn end(&self) -> Index {
         Index(self.offset.0 + self.entries.len() as u64)
@@ -75,15 +75,15 @@ impl Unstable {
         self.snapshot.as_deref().filter(|_| !self.snapshot_in_progress)
     }
 
-    /// Everything there is was handed out.
+    /// Marks all entries and the snapshot as handed out for writing.
     #[inline]
     pub(crate) fn accept_in_progress(&mut self) {
         self.offset_in_progress = self.end();
         self.snapshot_in_progress = self.snapshot.is_some();
     }
 
-    /// Entries up to `index`, the last of `term`, are durable. An attestation that no longer fits (the entry
-    /// was replaced meanwhile) is ignored.
+    /// Drops the entries up to `index`, which have become durable. Ignored if the entry at `index` does not have
+    /// `term`, which means that it was replaced in the meantime.
     #[inline]
     pub(crate) fn stable_to(&mut self, index: Index, term: Term) {
         if index < self.offset || self.term(index) != Some(term) {
@@ -118,7 +118,7 @@ impl Unstable {
         self.snapshot = Some(snapshot);
     }
 
-    /// Appends new entries of `term` behind the last.
+    /// Appends new entries of `term`.
     pub(crate) fn extend(&mut self, term: Term, payloads: impl IntoIterator<Item = Payload>) {
         let first = self.end().0;
         self.entries
@@ -129,7 +129,7 @@ impl Unstable {
             }));
     }
 
-    /// Appends; what stands at and behind the first new index is replaced. `entries` is not empty.
+    /// Appends `entries`, replacing any existing ones from their first index on.
     #[inline]
     pub(crate) fn truncate_and_append(&mut self, entries: Vec<Entry>) {
         let Some(from) = entries.first().map(|entry| entry.index) else {
@@ -148,7 +148,7 @@ impl Unstable {
         } else {
             self.entries.truncate((from.0 - self.offset.0) as usize);
             self.entries.extend(entries);
-            // What was handed out behind `from` is void; its completion will not be recognised.
+            // Entries from `from` on must be handed out again. The completion of their earlier write will be ignored.
             self.offset_in_progress = self.offset_in_progress.min(from);
         }
     }

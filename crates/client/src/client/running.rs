@@ -1,4 +1,4 @@
-//! Gives back to the machine what a command holds, however it ends.
+//! Drop guards that release a command's resources in the machine, even if its future is cancelled.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! The first contact with a cluster. The nodes that the user has named are asked in order, but the next one does not wait
-//! for long: a name that does not resolve, or a node that hangs, must not use up the time of the others.
+//! The first contact with a cluster, through the seed nodes that the user has named. They are asked in order with
+//! staggered starts, so that a name that does not resolve, or a node that hangs, does not use up the whole deadline.
 
 use std::time::{Duration, Instant};
 

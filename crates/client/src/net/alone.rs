@@ -1,4 +1,4 @@
-//! Attempts at commands that block. Later commands on their connection would wait, so each has its own.
+//! Dedicated connections for blocking commands. On the shared connection, such a command would delay all later ones.
 
 use std::sync::PoisonError;
 use std::time::Instant;
@@ -13,11 +13,11 @@ use super::opening::NotOpened;
 use super::{Frame, Pool};
 use crate::resp;
 
-/// So many unused connections are kept for each node and mode.
+/// The most idle connections that are kept for each node and mode.
 const IDLE_MAX: usize = 32;
 
-/// Closes a connection whose command has no reply, also when the future is dropped. Otherwise the node would go on to take
-/// an element that nobody reads.
+/// A guard that closes the connection if its command gets no reply, including when the future is dropped. Otherwise the
+/// node could still pop an element that nobody receives.
 struct Unanswered(Option<Connection>);
 
 impl Drop for Unanswered {
@@ -65,11 +65,12 @@ impl Pool {
         end
     }
 
-    /// A node that holds a command is as silent as one that hangs, so it is asked on the shared connection.
+    /// Whether the node is alive. A blocked command is as silent as a hung node, so this sends PING on the shared
+    /// connection.
     async fn answers(&self, route: &Route) -> bool {
         let mut ping = Frame::default();
         resp::encode(&mut ping.bytes, &[b"PING"]);
-        // With some room, because the pool takes a node for hung only after all of `silence_max`.
+        // Wait a little longer than `silence_max`, which is when the pool considers a node hung.
         let end = self
             .ask_patiently(route, ping, Instant::now() + self.silence_max * 9 / 8)
             .await;

@@ -1,5 +1,5 @@
-//! A connection and its task. The task writes commands as they come, many in one call, and assigns the replies to them
-//! in order.
+//! A pipelined connection and the task that drives it. The task batches queued commands into few writes, and matches
+//! replies to commands in order.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -49,7 +49,7 @@ impl Connection {
             resp::encode(&mut out, mode_command(route.mode));
             waiting.push_back(None);
             if route.mode == Mode::Direct {
-                // That lets commands cross slots. An older node refuses it, and stays in cluster mode.
+                // Direct mode allows commands over several slots. An older node refuses it, and stays in cluster mode.
                 resp::encode(&mut out, &[&b"QUORATE"[..], b"MODE", b"direct"]);
                 waiting.push_back(None);
             }
@@ -114,7 +114,7 @@ struct Driver {
     input: Vec<u8>,
     filled: usize,
     waiting: VecDeque<Option<oneshot::Sender<AttemptEnd>>>,
-    /// The first error among the replies that nobody needs, since the last one that somebody did.
+    /// The first error among the discarded replies since the last reply that a caller received.
     refusal: Option<Reply>,
     begun: Instant,
     last_read_us: Arc<AtomicU64>,
@@ -185,7 +185,7 @@ impl Driver {
             }
             any = true;
         }
-        // TLS may have kept some of it. Then the task is woken when the socket takes more.
+        // TLS may have buffered some bytes. If so, the task is woken when the socket is writable again.
         let _ = self.stream.as_mut().poll_flush(cx)?;
         if self.out.capacity() > 4 * OUT_BYTES {
             self.out = Vec::new();
@@ -229,7 +229,8 @@ impl Driver {
             at += bytes;
             match self.waiting.pop_front() {
                 None => return Err(wrong("an answer came that nobody asked for")),
-                // Of an older node, to the mode `direct`. Queued commands get it only when they run.
+                // An older node refuses `QUORATE MODE direct` this way. Commands in a transaction get this error only
+                // at EXEC.
                 Some(None) if matches!(&reply, Reply::Error(text) if text == "ERR syntax error") => {}
                 Some(None) if matches!(reply, Reply::Error(_)) => _ = self.refusal.get_or_insert(reply),
                 Some(None) => {}
@@ -251,7 +252,7 @@ impl Driver {
 
     /// Tells all callers that the connection has ended.
     fn end(&mut self, why: &str) {
-        // A node that turns the connection away says why in its first reply, for which nobody waits.
+        // A node that rejects the connection gives the reason in its first reply, which no caller waits for.
         let why = match &self.refusal {
             Some(Reply::Error(said)) => &format!("{why}, after it said: {said}"),
             _ => why,

@@ -1,5 +1,5 @@
-//! The connection of a subscription. It is read only when its user asks, so a slow user holds no messages here: the node
-//! cuts it off instead.
+//! The connection of a subscription. It is read only when the application asks for a message, so nothing piles up in
+//! the client. If the application is too slow, the node closes the connection.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -14,19 +14,20 @@ use super::opening::Socket;
 use super::{Frame, Pool};
 use crate::resp::{self, Reply};
 
-/// The least room for a read.
+/// The least free space in the buffer before a read.
 const READ_BYTES: usize = 16 * 1024;
 
 pub(crate) struct Listener {
     pub(crate) route: Route,
     socket: Socket,
     input: Vec<u8>,
-    /// So much of `input` is decoded.
+    /// The number of bytes of `input` that are already decoded.
     taken: usize,
-    /// Messages that came before a confirmation.
+    /// Messages that arrived while waiting for the reply to a (un)subscribe command.
     pub(crate) early: VecDeque<Reply>,
     silence_max: Duration,
-    /// When the silence will have been too long, and whether a PING was sent in it. They outlast a dropped future.
+    /// The deadline for hearing from the node, and whether a PING was already sent. Stored here so that it survives a
+    /// cancelled read.
     silence: Option<(Instant, bool)>,
 }
 
@@ -122,7 +123,8 @@ impl Listener {
             let (until, has_asked) = *self
                 .silence
                 .get_or_insert((Instant::now() + self.silence_max, false));
-            // A user that comes back late finds the answer in the socket, if the runtime has had a moment to notice it.
+            // If the application was away past the deadline, the reply may already be in the socket. Give the runtime a
+            // moment to notice it.
             let until = until.max(Instant::now() + self.silence_max / 64);
             match timeout_at(until.into(), self.socket.read_buf(&mut self.input)).await {
                 Ok(Ok(0)) => return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the node closed it")),
@@ -142,12 +144,13 @@ impl Listener {
     }
 }
 
-/// Whether the first word of what a node has sent ends so.
+/// Whether the reply is an array whose first element ends with `kind`, as `pmessage` ends with `message`.
 fn is_of_kind(reply: &Reply, kind: &[u8]) -> bool {
     matches!(reply, Reply::Array(items) if matches!(items.first(), Some(Reply::Bulk(word)) if word.ends_with(kind)))
 }
 
-/// PING has another reply once there is a subscription, and a user may have no right to it.
+/// Whether the reply answers a PING. Its form differs once there is a subscription, and the user may lack permission
+/// for PING.
 fn is_pong(reply: &Reply) -> bool {
     match reply {
         Reply::Simple(text) => text == "PONG",

@@ -1,5 +1,5 @@
-//! Sockets: one connection for each node and mode, shared by all commands. Commands that block and subscriptions have
-//! their own.
+//! The connection pool: one pipelined connection for each node and mode, shared by all commands. Blocking commands and
+//! subscriptions get dedicated connections.
 
 mod alone;
 mod connection;
@@ -21,10 +21,10 @@ use connection::Connection;
 pub(crate) use listener::Listener;
 use opening::{NotOpened, Socket};
 
-/// For this long, a failure to connect also counts for the other commands that wait for the connection.
+/// How long a failure to connect is cached, so that the commands waiting for that connection do not each retry it.
 const FAILURE_SHARED: Duration = Duration::from_millis(50);
 
-/// Encoded commands that are sent with nothing in between. The reply to the last one counts.
+/// Encoded commands that are sent back to back. The caller gets the reply to the last one.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Frame {
     pub(crate) bytes: Vec<u8>,
@@ -43,7 +43,7 @@ struct Entry {
 #[derive(Debug)]
 pub(crate) struct Pool {
     entries: Mutex<HashMap<Route, Arc<AsyncMutex<Entry>>>>,
-    /// Connections on which a blocking command was answered, for the next ones.
+    /// Idle dedicated connections, kept for later blocking commands.
     idle: Mutex<HashMap<Route, Vec<Connection>>>,
     connect_max: Duration,
     /// A connection is closed if a command was sent and nothing arrived for this long.

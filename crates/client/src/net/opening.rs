@@ -1,4 +1,4 @@
-//! Opens a socket: TLS, login and database.
+//! Opens a connection: TCP, the TLS handshake, the login and the choice of database.
 
 use std::io;
 use std::net::SocketAddr;
@@ -23,7 +23,7 @@ pub(super) type Socket = Pin<Box<dyn Duplex>>;
 pub(super) enum NotOpened {
     /// Another attempt may succeed.
     Failed(String),
-    /// None will. This error reply is the answer to the command.
+    /// The login or the URL is wrong, so retrying is pointless. This error becomes the command's reply.
     Refused(String),
 }
 
@@ -42,8 +42,8 @@ impl From<NotOpened> for AttemptEnd {
     }
 }
 
-/// Each step is answered before anything else is sent: if the node refused one, commands would run as the default user
-/// or in database 0.
+/// Connects, logs in and selects the database. These steps are not pipelined with commands: if the node refused one,
+/// the commands would run as the default user or in database 0.
 pub(super) async fn open(
     addr: &str,
     resolved: &[SocketAddr],

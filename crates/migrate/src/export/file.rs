@@ -14,11 +14,11 @@ use crate::libraries;
 use crate::read::opcode::{DEADLINE_MS, END, SELECT};
 use crate::stream::{Piece, StreamEncoder};
 
-/// An RDB file has the number of a collection's elements in front of them. Until that is known they wait: so many bytes
-/// in memory, more in a temporary file.
+/// An RDB file stores a collection's length before its elements, so they are buffered until it is known: up to this
+/// many bytes in memory, and the rest in a temporary file.
 const HELD_BYTES_MAX: usize = 16 << 20;
 
-/// The form of a file.
+/// The format of an exported file.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Format {
     /// An RDB file.
@@ -29,7 +29,7 @@ pub enum Format {
     Resp,
 }
 
-/// Keeps the checksum of what passes.
+/// A writer that computes the RDB checksum of the bytes written.
 struct Summed<W>(W, u64);
 
 impl<W: Write> Write for Summed<W> {
@@ -48,9 +48,9 @@ pub(crate) struct Encoder<W> {
     out: Summed<W>,
     format: Format,
     selected: Option<u64>,
-    /// The elements of the present key, and their number.
+    /// The buffered elements of the current key, and their number.
     held: (SpooledTempFile, u64),
-    /// The same for a stream.
+    /// The encoder of the current key, if it is a stream.
     stream: Option<StreamEncoder<SpooledTempFile>>,
 }
 
@@ -148,7 +148,7 @@ impl<W: Write> Encoder<W> {
         stream.finish(&mut self.out)
     }
 
-    /// Selects the key's database, and returns what stands before its value.
+    /// Selects the key's database, and returns the bytes that precede its value: deadline, type and name.
     fn head(&mut self, part: &Part<impl Content>) -> io::Result<Vec<u8>> {
         self.select(part.key.database)?;
         let mut head = Vec::new();

@@ -30,7 +30,7 @@ use crate::tally::{Outcome, Tally, Type};
 use file::{Encoder, Format};
 use walk::{Page, Take};
 
-/// So much is sent to a Redis before its replies are read.
+/// The most bytes that are sent to Redis before its replies are read.
 const PIPELINE_BYTES: usize = 1 << 20;
 
 /// What is exported, and how.
@@ -41,14 +41,14 @@ pub struct Export<'a> {
     pub choices: Choices,
     /// The most keys a second.
     pub rate: Option<NonZeroU32>,
-    /// Takes the records of one moment. Without it, keys are read one after the other.
+    /// Returns the records of a point-in-time snapshot. If `None`, keys are read one by one with ordinary commands.
     pub snapshot: Option<&'a dyn Fn() -> Box<dyn Iterator<Item = crate::restore::Page>>>,
-    /// Hears how it goes.
+    /// Receives progress and warnings.
     pub observer: &'a dyn Observer,
 }
 
 impl Export<'_> {
-    /// Hands every library and key to `take`, streams through `stand_ins`.
+    /// Passes every function library and key to `take`. Streams go through `placeholders` first, if given.
     fn walk(&self, mut stand_ins: Option<StandIns>, take: &mut Take<'_>) -> Result<(), Failure> {
         let take: &mut Take<'_> = &mut |item| {
             let Some(stand_ins) = &mut stand_ins else {
@@ -75,7 +75,7 @@ impl Export<'_> {
             }
         }
         let wanted = |database: &u64| self.choices.database.is_none_or(|only| only == *database);
-        // An estimate, which not every user may ask for.
+        // The key counts are only for the progress display, and the user may lack permission for INFO.
         let info = cluster.retry(|link| link.info("INFO keyspace")).ok();
         let counts = info.map(|info| {
             databases(&info)
@@ -151,7 +151,7 @@ impl Export<'_> {
         if fs::symlink_metadata(path).is_ok() {
             return Err(Failure::new(format!("{} exists already", path.display())));
         }
-        // A file of commands that was cut off at the end of one looks whole, so it gets its name last.
+        // A truncated file of commands can look complete, so write under a temporary name and rename at the end.
         let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
         let folder = folder.unwrap_or(Path::new("."));
         let mut aside = tempfile::Builder::new()
@@ -221,7 +221,8 @@ impl Export<'_> {
     }
 }
 
-/// Writes on their way to a Redis. Any refusal ends the export: it says that Redis is full, a replica, or too old.
+/// Pipelined writes to Redis. Any error reply ends the export, since it means that Redis is full, a replica, or too
+/// old.
 struct Pipeline {
     server: Server,
     selected: Option<u64>,
@@ -232,7 +233,7 @@ struct Pipeline {
 
 impl Pipeline {
     fn push(&mut self, write: plan::Write) -> Result<(), Failure> {
-        // A collection gets its name only if all its parts were taken.
+        // Check the replies to all parts of a collection before renaming it to its final name.
         if self.bytes >= PIPELINE_BYTES || write.words[0].starts_with(b"RENAME") {
             self.settle()?;
         }

@@ -1,4 +1,4 @@
-//! Reads the keys of an export from the records of one moment.
+//! Reads the keys of an export from the backup records of a point-in-time snapshot.
 
 use super::walk::Take;
 use crate::cluster::Shape;
@@ -45,7 +45,8 @@ pub(super) fn read(
     Ok(())
 }
 
-/// A backup has all groups before the first consumer, and Redis's form has each with what belongs to it.
+/// Reorders a stream's pieces. A backup lists all groups before the first consumer, whereas RDB follows each group with
+/// its consumers and pending entries.
 fn put_groups_last(part: &mut Part<Vec<Piece>>, held: &mut Vec<Piece>) {
     held.extend(part.value.extract_if(.., |piece| piece.group().is_some()));
     if part.is_last {

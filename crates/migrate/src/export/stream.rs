@@ -1,7 +1,7 @@
 //! Reads a stream of the cluster, page by page.
 //!
-//! Where the groups stand is read first, and what is pending last. So if the stream changes meanwhile, a group of the copy
-//! may get an entry again, but misses none that the copy has.
+//! The groups' positions are read first, and their pending entries last. If the stream changes meanwhile, a group in
+//! the copy may therefore receive an entry twice, but never misses one that the copy has.
 
 use bytes::Bytes;
 use quorate_client::resp::Reply;
@@ -16,7 +16,7 @@ const PAGE: usize = 512;
 
 /// Why a stream was not read to its end.
 enum Stop {
-    /// It was removed or replaced, or has lost a group.
+    /// The stream was removed or replaced, or has lost a group.
     Changed,
     Trouble(Trouble),
 }
@@ -24,13 +24,14 @@ enum Stop {
 struct Walk<'w, 't> {
     link: &'w mut Link,
     part: Part<Vec<Piece>>,
-    /// Those of the part.
+    /// The size of `part` so far.
     bytes: usize,
     open: &'w mut Option<Key>,
     take: &'w mut Take<'t>,
 }
 
-/// Returns false if the key has to be read anew. It is in `open` while only some of its parts are taken.
+/// Passes the stream to `take` in parts. Returns false if it changed and must be read again. `open` holds the key while
+/// only some of its parts have been passed on.
 pub(super) fn read(
     link: &mut Link,
     key: Key,
@@ -82,14 +83,16 @@ impl Walk<'_, '_> {
                 pending(&name, reply)
             })?;
         }
-        // XRANGE answers for a stream that is gone as for one that has no more entries.
+        // XRANGE gives the same empty reply for a deleted stream as at the end of a stream, so check that it still
+        // exists.
         if !self.part.is_first && self.ask(&[b"XINFO", b"STREAM", &key], counters)?.added < counted.added {
             return Err(Stop::Changed);
         }
         self.end_part(true)
     }
 
-    /// Takes all that a command lists up to an id, and returns how many. `option` stands before the size of a page.
+    /// Pages through a range command up to the id `last`, and returns the number of results. `option` precedes the page
+    /// size.
     fn pages(
         &mut self,
         command: &[&[u8]],
@@ -198,7 +201,7 @@ fn pending(group: &Bytes, reply: &Reply) -> Option<(Id, Piece)> {
     Some((id(at)?, piece))
 }
 
-/// When something happened that is so many milliseconds ago.
+/// Converts an idle time in milliseconds to a Unix time.
 fn since(idle: &Reply) -> Option<u64> {
     Some(now_ms().saturating_sub(int(idle)?).max(0).unsigned_abs())
 }

@@ -9,7 +9,7 @@ use super::walk::{MEMBERS, Take, has_other_type, is_still_large, is_too_long, sc
 use crate::item::{Item, Key, PART_BYTES, Part, weight};
 use crate::link::{Head, Link, Trouble};
 
-/// Reads the reply to OBJECT ENCODING.
+/// Reads the reply to OBJECT ENCODING, and returns whether the hash has fields with deadlines.
 pub(super) fn is_one(link: &mut Link) -> Result<bool, Trouble> {
     match link.reply()? {
         Reply::Bulk(encoding) => Ok(encoding == b"listpackex"),
@@ -18,8 +18,8 @@ pub(super) fn is_one(link: &mut Link) -> Result<bool, Trouble> {
     }
 }
 
-/// Returns false if the key holds another value by now, and must be read anew. `open` names it while only some parts are
-/// taken.
+/// Passes the hash to `take` in parts. Returns false if the key was replaced and must be read again. `open` holds the
+/// key while only some of its parts have been passed on.
 pub(super) fn read(
     link: &mut Link,
     first: Part,
@@ -67,7 +67,8 @@ pub(super) fn read(
             hand_on(fields, false)?;
         }
         if next == "0" {
-            // With a last part of its own even a small hash goes by commands. Redis and Valkey do not RESTORE the same.
+            // A separate last part makes even a small hash be written with commands. RESTORE would not do, because
+            // Redis and Valkey encode field deadlines differently.
             hand_on(Vec::new(), true)?;
             return Ok(true);
         }
@@ -75,7 +76,8 @@ pub(super) fn read(
     }
 }
 
-/// Those of these fields that still exist. `None` if the key is no hash any more.
+/// Fetches the deadlines of these fields, and drops the fields that are gone. `None` if the key has another type by
+/// now.
 fn with_deadlines(
     link: &mut Link,
     name: &[u8],

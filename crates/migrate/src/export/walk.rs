@@ -21,7 +21,7 @@ pub(super) const MEMBERS: usize = 1024;
 
 pub(super) type Take<'t> = dyn FnMut(Item) -> Result<(), Failure> + 't;
 
-/// Keys of one database. After trouble it goes on with those that are left.
+/// One SCAN page of keys in one database. After a transient error, reading resumes with the remaining keys.
 pub(super) struct Page {
     database: u64,
     left: VecDeque<Bytes>,
@@ -81,7 +81,7 @@ impl Page {
         self.open.take().map_or(Ok(()), |key| take(Item::Abandoned(key)))
     }
 
-    /// Sets the hashes aside whose fields have deadlines. Returns the types of the keys that are left.
+    /// Moves hashes with field deadlines to `timed`. Returns the types of the remaining keys.
     fn set_timed_aside(&mut self, link: &mut Link, kinds: Vec<Kind>) -> Result<Vec<Kind>, Trouble> {
         let hashes = self
             .left
@@ -183,7 +183,7 @@ impl Page {
                 Head::Bulk(_) => return Err(link.unreadable()),
             }
         }
-        // It is another value now, and is read anew.
+        // The key was replaced meanwhile: read it again.
         self.large.pop();
         self.left.push_back(name);
         self.read(link, take)
@@ -205,7 +205,8 @@ impl Page {
         })
     }
 
-    /// Adds so many strings of a reply to the part. Whenever that is full, it is taken and another one begins.
+    /// Reads `count` strings of a reply into `part`. Whenever the part is full, it is passed to `take` and a new one
+    /// begins.
     fn elements(
         &mut self,
         link: &mut Link,
@@ -286,7 +287,7 @@ pub(super) fn scan_head(link: &mut Link) -> Result<(Bytes, u64), Trouble> {
     }
 }
 
-/// Whether this kin of SCAN answers the key in pages.
+/// Whether the command `scan` (HSCAN or ZSCAN) still returns the key in several pages.
 pub(super) fn is_still_large(link: &mut Link, scan: &str, name: &[u8]) -> Result<bool, Trouble> {
     match link.ask(&[scan.as_bytes(), name, b"0", b"COUNT", b"1"])? {
         Reply::Array(parts) => Ok(parts.first() != Some(&Reply::Bulk(b"0".to_vec()))),

@@ -1,4 +1,4 @@
-//! Cuts a source into batches, on a thread of its own, while the batch before is being sent.
+//! Reads a source and splits it into batches. This runs on another thread, while the previous batch is being sent.
 
 use std::sync::mpsc::{self, Receiver};
 
@@ -9,21 +9,21 @@ use crate::plan::{Planner, Reach, Write};
 use crate::read::{Position, Source};
 use crate::tally::Outcome;
 
-/// A batch may be one transaction, for which a node waits.
+/// A whole batch may become one transaction, so its size is limited to avoid stalling a node.
 pub(crate) const ITEMS_MAX: usize = 2048;
 pub(crate) const BYTES_MAX: usize = 1 << 20;
 
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) writes: Vec<Write>,
-    /// Of the items that need no write.
+    /// The outcomes of the items that need no write.
     pub(super) outcomes: Vec<Outcome>,
     pub(super) left_out: Vec<LeftOut>,
     pub(super) progress: Progress,
     pub(super) is_last: bool,
 }
 
-/// The batches, each with the position behind it. An item that is larger than `bytes_max` is a batch of its own.
+/// Returns the batches, each with the source position after it. An item larger than `bytes_max` gets its own batch.
 pub(super) fn batches(
     mut source: Source,
     planner: Planner,
@@ -40,7 +40,7 @@ pub(super) fn batches(
             };
             let writes = plan.as_ref().map_or(&[][..], |plan| &plan.writes);
             let more: usize = writes.iter().map(Write::bytes).sum();
-            // Requests of a batch run in any order, so one that reaches into other databases has no neighbours.
+            // The requests of a batch run in any order, so a write that affects other databases gets its own batch.
             let is_alone = writes
                 .iter()
                 .any(|write| matches!(write.reach, Reach::Databases | Reach::Libraries | Reach::Flush));

@@ -33,12 +33,13 @@ pub struct Import {
     pub choices: Choices,
     /// The most writes a second.
     pub rate: Option<NonZeroU32>,
-    /// Hears how it goes.
+    /// Receives progress and warnings.
     pub observer: Arc<dyn Observer>,
 }
 
 impl Import {
-    /// `replays` decides about a file that begins like an append-only file.
+    /// Opens the source. For a file that begins like an append-only file, `replays` decides whether it is replayed
+    /// locally or sent as commands.
     fn open(
         &self,
         shape: &Shape,
@@ -109,7 +110,8 @@ impl Import {
         Ok(tally)
     }
 
-    /// Imports, or goes on from the file at `state_path`. `report` gets the counts before that file is removed.
+    /// Runs the import, resuming from the file at `state_path` if it exists. `report` gets the counts before that file
+    /// is removed.
     ///
     /// # Errors
     /// If it has stopped. It can be resumed unless the cause is [`Cause::UnknownOutcome`].
@@ -124,7 +126,7 @@ impl Import {
         let mut cluster = Cluster::connect(nodes)?;
         once::check_transactions(&mut cluster)?;
         cluster.shape.has_field_deadlines = cluster.retry(crate::cluster::has_field_deadlines)?;
-        // The limit of the first run has decided how the source is cut.
+        // When resuming, keep the first run's limits: they determined how the source is split into items.
         let shape = earlier
             .as_ref()
             .map_or(&cluster.shape, |state| &state.shape)
@@ -182,7 +184,7 @@ impl Import {
             }
             return Err(failure);
         }
-        // Whoever has not seen the report will run the command again, so the state goes last.
+        // Remove the state last: a user who has not seen the report will run the command again.
         report(&state.tally);
         file.remove()?;
         Ok(state.tally)
@@ -210,7 +212,7 @@ impl Import {
         Ok(())
     }
 
-    /// Fails if keys could meet others and the user has not said what happens then.
+    /// Fails if imported keys could collide with existing ones and `--existing` was not given.
     fn check_existing(&self, source: &Source, cluster: &mut Cluster) -> Result<(), Failure> {
         let has_keys = !matches!(source, Source::File(file) if !file.has_keys());
         match (has_keys, self.choices.existing) {
@@ -279,7 +281,7 @@ impl Import {
     }
 }
 
-/// Counts what the replies say.
+/// Adds the outcomes of the writes to `tally`, and reports the refused ones.
 fn settle(writes: &[Write], replies: &[Reply], tally: &mut Tally, observer: &dyn Observer) {
     for (write, reply) in writes.iter().zip(replies) {
         match write.outcome(reply) {

@@ -1,8 +1,9 @@
 //! Sends a batch so that each write runs once and in its order, however often the batch is sent.
 //!
-//! When a leader changes, one write of a pipeline may fail while the next one runs, and sending it again would reorder
-//! them. So no request depends on another that is under way: all writes of a batch that may share a key (those of a slot,
-//! or of a database that is not spread) are one transaction, and a batch is answered before the next one is sent.
+//! When a leader changes, one write of a pipeline may fail while the next one succeeds, and a retry would reorder them.
+//! So requests in flight never depend on each other: all writes of a batch that may share a key (same slot, or same
+//! unsharded database) form one transaction, and a batch is answered before the next is sent. Each request is wrapped
+//! in `ONCE`, so the shard deduplicates retries.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -20,19 +21,19 @@ const SESSIONS: usize = 64;
 /// Half of the shortest `session_ttl_s`. Newer sessions also leave more time for resuming.
 const SESSION_AGE_MAX: Duration = Duration::from_secs(300);
 
-/// The identities of a batch's requests. They take the sessions in turn.
+/// The session ids and sequence numbers for a batch's requests, which use the sessions round-robin.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Sessions {
     ids: Vec<String>,
     /// The number of each session's first request.
     first: usize,
-    /// `None` if another process has opened them.
+    /// When the sessions were opened. `None` if they were loaded from the state file.
     #[serde(skip)]
     opened: Option<Instant>,
 }
 
 impl Sessions {
-    /// Goes on to the batch behind one of so many writes.
+    /// Advances the sequence numbers past a batch of `writes` writes, or opens new sessions if these are too old.
     pub(crate) fn advance(&mut self, cluster: &mut Cluster, writes: usize) -> Result<(), Failure> {
         if self
             .opened
@@ -65,14 +66,15 @@ impl Sessions {
 
 /// Writes that are sent as one.
 struct Request<'w> {
-    /// Within the batch.
+    /// The request's number within the batch.
     number: usize,
-    /// Each with its position in the batch.
+    /// The writes, each with its position in the batch.
     writes: Vec<(usize, &'w Write)>,
 }
 
 impl Request<'_> {
-    /// Its write, unless it needs a transaction. Without one, a shard keeps an answer for each key of a command.
+    /// The request's only write, if it needs no transaction. A command with several keys is sent in one, because the
+    /// shard would otherwise store a reply for each key.
     fn single(&self) -> Option<&Write> {
         match self.writes[..] {
             [(_, write)] if matches!(write.reach, Reach::Key | Reach::Libraries) => Some(write),
@@ -137,7 +139,7 @@ pub(crate) fn check_transactions(cluster: &mut Cluster) -> Result<(), Failure> {
     })
 }
 
-/// Returns the reply to each write. `is_repeat`: another process may have sent them.
+/// Sends a batch, and returns the reply to each write. `is_repeat` means that an earlier process may have sent it.
 pub(crate) fn send(
     cluster: &mut Cluster,
     sessions: &Sessions,
@@ -194,8 +196,8 @@ pub(crate) fn send(
     Ok(replies)
 }
 
-/// A flush may run twice, since nothing behind it was sent. But an attempt without an answer must not run later than
-/// that, so it is given the time in which a node gives up.
+/// Sends FLUSHALL or FLUSHDB, which cannot use a session. Running it twice is harmless, since no later write was sent
+/// yet. But an unanswered attempt must not run after later writes, so each retry first waits for a node's timeout.
 fn flush(cluster: &mut Cluster, write: &Write, mut is_repeat: bool) -> Result<Reply, Failure> {
     let timeout = cluster.timeout;
     cluster.retry(|link| {

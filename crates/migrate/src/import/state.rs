@@ -1,7 +1,7 @@
 //! The file from which an import is resumed.
 //!
-//! It is replaced before each batch is sent, and holds that batch. So whenever the process is killed, all before the
-//! batch has run, nothing behind it has been sent, and the batch itself can be sent again under the same sessions.
+//! The file is replaced before each batch is sent, and contains that batch. So whenever the process is killed, all
+//! earlier batches have run, no later one has been sent, and this one can be sent again under the same sessions.
 //!
 //! ```text
 //! a line of JSON; the words of each write in RESP; checksum:u64
@@ -23,7 +23,8 @@ use crate::plan::{Choices, Write};
 use crate::read::Position;
 use crate::tally::Tally;
 
-/// It must change with the format, and if the same number of items of the same bytes of a file comes to mean other writes.
+/// The version must change when the format changes, or when a saved position in the same input would mean different
+/// writes.
 const MAGIC: &[u8] = b"quorate import 1 ";
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -31,9 +32,9 @@ pub(super) struct State {
     pub(super) shape: Shape,
     pub(super) choices: Choices,
     pub(super) run: u64,
-    /// Behind the batch.
+    /// The position in the source after the batch.
     pub(super) position: Position,
-    /// Of all but the replies to `writes`.
+    /// The counts so far, without the outcomes of `writes`.
     pub(super) tally: Tally,
     pub(super) sessions: Sessions,
     pub(super) writes: Vec<Write>,
@@ -42,7 +43,7 @@ pub(super) struct State {
 impl State {
     fn encode(&self) -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
-        // Memory takes all, and no map here has keys that JSON lacks.
+        // This cannot fail: it writes to a vector, and all map keys are valid in JSON.
         let _ = serde_json::to_writer(&mut bytes, self);
         bytes.push(b'\n');
         for write in &self.writes {
@@ -72,10 +73,10 @@ impl State {
     }
 }
 
-/// The place of the state. One process at a time has it: two would both run what is behind the batch.
+/// The state file, locked by this process. Two processes resuming from it would both run the remaining batches.
 pub(super) struct StateFile {
     path: PathBuf,
-    /// The state itself is replaced, and cannot keep a lock.
+    /// A separate lock file, because replacing the state file would drop a lock on it.
     lock: (PathBuf, File),
 }
 

@@ -16,23 +16,24 @@ use crate::item::{Command, Item, LeftOut, Place, Reason, WORDS_MAX, parse, weigh
 /// The longest value, with each byte as `\xff`, and its key.
 const LINE_BYTES_MAX: usize = 4 * (VALUE_BYTES_MAX as usize + (1 << 20));
 const NAME_BYTES_MAX: usize = 64;
-/// What stands between MULTI and EXEC is held until it is known that it runs.
+/// The limit on a transaction, which is buffered until its EXEC has been read.
 const TRANSACTION_BYTES_MAX: usize = 512 << 20;
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
-/// A dump that Redis sends without a file ends with so many hexadecimal digits. redis-cli cannot take them back from a pipe.
+/// A diskless replication dump ends with a mark of this many hexadecimal digits. redis-cli cannot truncate it when
+/// writing to a pipe.
 const END_MARK_BYTES: usize = 40;
 
 #[derive(Default)]
 pub(super) struct Commands {
     database: u64,
-    /// How many lines were read. Nobody counts lines once something else has come.
+    /// The number of lines read. Once binary data has been seen, errors give offsets instead.
     lines: u64,
     pub(super) is_binary: bool,
-    /// The offset behind the RDB file, if there is one.
+    /// The offset at which the RDB preamble ends, if there is one.
     pub(super) rdb_end: Option<u64>,
     /// The last line, if it has no line break.
     pub(super) open_line: Option<Place>,
-    /// The rest of a transaction.
+    /// Items of a completed transaction that were not returned yet.
     ready: VecDeque<Item>,
 }
 

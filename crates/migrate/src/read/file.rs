@@ -15,7 +15,7 @@ use crate::item::{Item, Place, now_ms};
 use crate::observer::Progress;
 use crate::stand_ins::StandIns;
 
-/// First bytes of what is no input, and what to do about it.
+/// The magic bytes of files that are passed by mistake, each with advice for the user.
 const MISTAKES: &[(&[u8], &str)] = &[
     (
         b"\x1f\x8b",
@@ -37,11 +37,11 @@ const MISTAKES: &[(&[u8], &str)] = &[
     ),
 ];
 
-/// So many bytes tell what a file is.
+/// The number of bytes that are examined to detect the format.
 const FIRST_BYTES: u64 = 512;
-/// What the first records of an RDB file have if it is the beginning of an append-only file.
+/// Auxiliary fields that mark an RDB file as the base of an append-only file.
 const LOG_FIELDS: [&[u8]; 2] = [b"\xfa\x08aof-base\xc0\x01", b"\xfa\x0caof-preamble\xc0\x01"];
-/// How an append-only file begins otherwise.
+/// The ways in which an append-only file without an RDB preamble begins.
 const LOG_BEGINNINGS: [&[u8]; 4] = [
     b"*2\r\n$6\r\nSELECT\r\n",
     b"*1\r\n$5\r\nMULTI\r\n*2\r\n$6\r\nSELECT\r\n",
@@ -49,14 +49,14 @@ const LOG_BEGINNINGS: [&[u8]; 4] = [
     b"#TS:",
 ];
 
-/// A position is reached by reading everything before it again. That works with a pipe too, and shows whether the input
-/// is still the same.
+/// A position in the input. Resuming re-reads everything before it, which also works for a pipe and verifies that the
+/// input is unchanged.
 #[derive(Clone, Copy, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Position {
     pub(super) items: u64,
-    /// Of the bytes that were read for them.
+    /// The checksum of the bytes read up to this position.
     pub(super) checksum: Option<u64>,
-    /// When the import began, on which the items depend. Older versions did not keep it.
+    /// When the import began, which determines what counts as expired. Older versions did not store it.
     pub(super) now_ms: Option<i64>,
 }
 
@@ -72,7 +72,7 @@ pub(crate) struct File {
     commands: Commands,
     lapsed: Lapsed,
     stand_ins: StandIns,
-    /// How many were returned.
+    /// The number of items returned so far.
     items: u64,
     pub(super) position: Position,
 }
@@ -84,7 +84,7 @@ impl File {
             return Self::new("standard input", Box::new(io::stdin()), bytes_max);
         }
         let file = std::fs::File::open(path).map_err(|error| {
-            // It may be an address with a password.
+            // The path may be a mistyped URL with a password, so do not print it.
             let name = if path.contains('@') { "the file" } else { path };
             let hint = if path.contains(':') {
                 "; a running Redis is redis://HOST:PORT"
@@ -110,7 +110,7 @@ impl File {
         let read = from.by_ref().take(FIRST_BYTES).read_to_end(&mut header);
         read.map_err(|error| wrong(&format!("cannot be read: {error}")))?;
         if header.is_empty() {
-            // What should have filled it has failed, more likely than not.
+            // An empty input usually means that the command that should have produced it failed.
             return Err(wrong("it is empty"));
         }
         if let Some((_, why)) = MISTAKES.iter().find(|(sign, _)| header.starts_with(sign)) {

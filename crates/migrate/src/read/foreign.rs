@@ -1,4 +1,4 @@
-//! Values for which Quorate has no type. An RDB file does not say how long a value is, so they are read to get behind them.
+//! Skips RDB values of types that Quorate lacks. RDB does not store a value's length, so skipping one means parsing it.
 
 use quorate_model_redis::commands::dump::{Input, Reader};
 
@@ -6,7 +6,7 @@ use super::opcode::KEY_META;
 use crate::item::Reason;
 
 const MODULE: u8 = 7;
-/// Of Redis 8.8.
+/// The array type of Redis 8.8.
 const ARRAY: u8 = 28;
 
 /// Why a value of this encoding is left out.
@@ -36,18 +36,18 @@ pub(super) fn skip(reader: &mut Reader<impl Input>, encoding: u8) -> Option<()> 
     })
 }
 
-/// The id of a module's type, and what the module has saved.
+/// Skips a module's value: the id of its type, and the data that the module saved.
 pub(super) fn module(reader: &mut Reader<impl Input>) -> Option<()> {
     reader.number()?;
     tagged(reader)
 }
 
-/// What follows [`KEY_META`].
+/// Skips the data that follows [`KEY_META`].
 pub(super) fn key_meta(reader: &mut Reader<impl Input>) -> Option<()> {
     each(reader, |reader| reader.from.pass(4).and_then(|()| tagged(reader)))
 }
 
-/// Numbers and strings, each behind a tag.
+/// Skips numbers and strings, each preceded by a tag, up to the tag 0.
 fn tagged(reader: &mut Reader<impl Input>) -> Option<()> {
     loop {
         match reader.number()? {
@@ -61,7 +61,7 @@ fn tagged(reader: &mut Reader<impl Input>) -> Option<()> {
     }
 }
 
-/// As many things as a number in front of them says.
+/// Reads a count, and calls `one` that many times.
 pub(super) fn each<I: Input>(
     reader: &mut Reader<I>,
     one: impl Fn(&mut Reader<I>) -> Option<()>,

@@ -1,15 +1,15 @@
-//! Finds the commands that come too late for their key.
+//! Detects commands that modify a key whose deadline has passed since the file was written.
 //!
-//! An append-only file has `SET k 1 PXAT t`, and then `INCR k` from before that time. Redis lets no key expire while it
-//! loads. A running cluster does: the key would be gone at once, and come back with a wrong value and no deadline. Such
-//! a command is left out and named.
+//! Suppose a file has `SET k 1 PXAT t` followed by `INCR k`, and `t` is now in the past. Redis expires no keys while it
+//! loads a file, but a running cluster does: the key would vanish at once, and INCR would recreate it with a wrong
+//! value and no deadline. Such a command is left out and reported.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher as _, RandomState};
 
 use crate::item::{Command, Item, Part, Reason, has_passed, parse};
 
-/// So many hashes take 36 MiB.
+/// The most keys that are tracked. Their hashes take 36 MiB.
 const KEYS_MAX: usize = 3_000_000;
 
 /// The keys whose deadline in the file has passed.
@@ -20,7 +20,7 @@ pub(super) struct Lapsed {
 }
 
 impl Lapsed {
-    /// Returns the item, or what takes its place.
+    /// Returns the item unchanged, or a `LeftOut` if it modifies an expired key.
     pub(super) fn judge(&mut self, item: Item) -> Result<Item, String> {
         match &item {
             Item::Part(Part { key, deadline_ms, .. }) | Item::Stream(Part { key, deadline_ms, .. })
@@ -57,7 +57,8 @@ impl Lapsed {
         Ok(item)
     }
 
-    /// The same for the fields of a hash, in the commands that servers log.
+    /// Whether the command modifies a hash field that has expired. Covers the commands that servers write to their
+    /// logs.
     fn misses_a_field(&mut self, command: &Command) -> bool {
         let words = &command.words;
         let behind = |option: &str| {
@@ -109,7 +110,7 @@ fn deadline_ms(command: &Command) -> Option<i64> {
     Some(parse::<i64>(command.words.get(at)?)?.saturating_mul(unit_ms))
 }
 
-/// Whether it does not matter what the command's keys held.
+/// Whether the command's result is independent of the previous values of its keys.
 fn overwrites(command: &Command) -> bool {
     match &command.words[0][..] {
         b"DEL" | b"UNLINK" | b"MSET" | b"SETEX" | b"PSETEX" | b"RESTORE" => true,

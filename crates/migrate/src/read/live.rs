@@ -20,9 +20,9 @@ use crate::observer::Progress;
 use crate::redis::Server;
 use crate::stand_ins::StandIns;
 
-/// Redis holds all replies to a pipeline in memory. So one asks for no more than this, or for one key.
+/// Redis buffers all replies to a pipeline, so one pipeline requests at most this many bytes, or a single key.
 const ASKED_BYTES_MAX: u64 = 8 << 20;
-/// What a key counts for if Redis does not say.
+/// The size assumed for a key if MEMORY USAGE gives none.
 const UNKNOWN_BYTES: u64 = 64 << 10;
 /// Version and checksum, which end a dump.
 const TRAILER_BYTES: u64 = 10;
@@ -32,7 +32,7 @@ pub(crate) struct Position {
     masters: Vec<Master>,
     /// The databases that are left, each with the number of its master. The first one is being read.
     databases: VecDeque<(usize, u64)>,
-    /// Of the next page. `None` if `keys` is the last one.
+    /// The SCAN cursor of the next page. `None` if `keys` is the last page.
     cursor: Option<String>,
     /// What is left of the page, from the key of the last item on.
     keys: VecDeque<Vec<u8>>,
@@ -50,7 +50,7 @@ pub(crate) struct Live {
     server: Server,
     libraries: Libraries,
     stand_ins: StandIns,
-    /// Before version 7, Redis only tells how much time is left.
+    /// Whether the server has PEXPIRETIME. Before version 7, Redis has only PTTL.
     tells_deadlines: bool,
     /// The sizes of the keys that were not asked for yet.
     sizes: VecDeque<u64>,
@@ -58,7 +58,7 @@ pub(crate) struct Live {
     asked: (usize, i64),
     /// The value that is being read, and the offset at which its dump ends.
     value: Option<(Parts, u64)>,
-    /// The first key or library is done with, and goes at the next call.
+    /// Whether the first key or library is finished, and is to be removed from `position` at the next call.
     is_first_done: bool,
     /// An earlier process may have sent parts of the first key.
     is_resumed: bool,
@@ -227,7 +227,7 @@ impl Live {
         Ok(())
     }
 
-    /// Takes a step with the first key.
+    /// Reads the next part of the current key, or begins to read the key.
     fn read(&mut self, key: Key) -> Result<Option<Item>, Trouble> {
         if let Some((mut parts, end)) = self.value.take() {
             let terms = Terms {
@@ -253,7 +253,7 @@ impl Live {
         self.asked.0 -= 1;
         let deadline_ms = match self.server.link.reply()? {
             Reply::Int(-1) => None,
-            // It was gone, and has no time left.
+            // The key did not exist, so treat it as expired.
             Reply::Int(..0) => Some(0),
             Reply::Int(at_ms) if self.tells_deadlines => Some(at_ms),
             Reply::Int(left_ms) => Some(self.asked.1.saturating_add(left_ms)),
@@ -287,7 +287,7 @@ impl Live {
         Ok(None)
     }
 
-    /// Names a key whose dump cannot be read, and goes on behind it if that is still possible.
+    /// Reports a key whose dump cannot be parsed, and skips the rest of the dump if that is still possible.
     fn give_up(&mut self, key: Key, end: u64) -> Result<Option<Item>, Trouble> {
         if self.server.link.reader.from.offset > end {
             let (addr, name) = (&self.server.link.addr, key.name.escape_ascii());
@@ -299,7 +299,7 @@ impl Live {
         Ok(Some(key.left_out(Reason::Unreadable)))
     }
 
-    /// Ends the first key.
+    /// Skips to the end of the current key's dump, and marks the key as finished.
     fn pass_to(&mut self, end: u64) -> Result<(), Trouble> {
         self.is_first_done = true;
         let input = &mut self.server.link.reader.from;

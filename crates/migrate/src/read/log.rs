@@ -1,7 +1,7 @@
-//! Reads an append-only file: replays all of it here, and then returns the keys that Redis would have loaded.
+//! Reads an append-only file by replaying all of it locally, and then returns the keys that Redis would have loaded.
 //!
-//! Its commands cannot be sent to the cluster. There a key expires before a later command renews its deadline, keys of several
-//! slots do not go together, and the commands of newer servers are unknown.
+//! Sending its commands to the cluster would give other results: a key could expire before a later command extends its
+//! deadline, commands may span slots, and commands of newer servers are unknown.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -18,13 +18,13 @@ use crate::item::{Item, LeftOut, Reason, Subject, now_ms};
 use crate::libraries::Libraries;
 use crate::observer::{Observer, Progress};
 
-/// The progress is shown after so many items.
+/// Progress is reported each time this many items have been replayed.
 const SHOWN_EVERY: u64 = 4096;
 
 pub(crate) struct Log {
-    /// Those that are left to be replayed.
+    /// The files that remain to be replayed.
     files: VecDeque<File>,
-    /// Whether a manifest has named them. Then the last one ends where Redis has stopped writing.
+    /// Whether the files come from a manifest. If so, the last one may be cut off where Redis stopped writing.
     is_directory: bool,
     only: Option<u64>,
     bytes_max: usize,
@@ -33,17 +33,18 @@ pub(crate) struct Log {
     scratch: Option<Scratch>,
     commands: u64,
     libraries: Libraries,
-    /// Something was left out of a database that is not imported, so it was not named.
+    /// Whether something was left out of a database that is not imported, and so was not reported.
     has_unnamed: bool,
-    /// The result.
+    /// The resulting keys as a temporary RDB file, once the replay is complete.
     keys: Option<File>,
-    /// Its checksum is that of the files that are done.
+    /// The current position. Its checksum covers the files that are completely replayed.
     here: Position,
     pub(super) position: Position,
 }
 
 impl Log {
-    /// Nothing unless `path` is a directory or a manifest. `only` is the database that is imported.
+    /// Opens the files of a manifest. Returns `None` unless `path` is a directory or a manifest. `only` is the database
+    /// to import.
     pub(crate) fn open(
         path: &str,
         only: Option<u64>,
@@ -162,7 +163,7 @@ impl Log {
                 is_unknown.then(|| LeftOut::other(Reason::Function, format!("{}: FUNCTION", command.place)))
             }
             Item::Command(command) => {
-                // It may bring a key that lacks something into the database that is imported.
+                // The command may move an incomplete key into the imported database.
                 let doubt = (self.has_unnamed && command.crosses_databases()).then(|| {
                     let text = format!("{}: what is missing in another database before it", command.place);
                     LeftOut::other(Reason::OtherDatabase, text)

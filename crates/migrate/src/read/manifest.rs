@@ -30,7 +30,7 @@ fn is_manifest(path: &Path) -> bool {
 fn find(directory: &Path) -> Result<PathBuf, String> {
     let entries = fs::read_dir(directory).and_then(Iterator::collect::<Result<Vec<_>, _>>);
     let mut entries = entries.map_err(|error| error.to_string())?;
-    // Redis writes the next manifest under such a name.
+    // Ignore the temporary file in which Redis writes its next manifest.
     entries.retain(|entry| {
         is_manifest(&entry.path()) && !entry.file_name().as_encoded_bytes().starts_with(b"temp-")
     });
@@ -62,7 +62,7 @@ fn read(manifest: &Path) -> Result<Vec<PathBuf>, String> {
         match (name.map(|name| manifest.with_file_name(name)), value("type")) {
             (Some(path), Some("b")) if base.is_none() => base = Some(path),
             (Some(path), Some("i")) => increments.push(path),
-            // A rewrite has replaced it.
+            // A history file, which a rewrite has replaced.
             (Some(_), Some("h")) => {}
             _ => return Err(format!("line {number} is damaged")),
         }

@@ -1,4 +1,5 @@
-//! Finds the servers that have the keys of a running Redis, and refuses those of which a scan would miss some.
+//! Finds the masters that hold the keys of a running Redis, and detects conditions under which SCAN would miss keys:
+//! restarts, moving slots and disconnected replicas.
 
 use quorate_client::Endpoint;
 use quorate_client::slots::{SLOTS, SlotMap};
@@ -13,7 +14,7 @@ use crate::redis::Server;
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct Master {
     pub(super) addr: String,
-    /// A cursor means nothing to another process.
+    /// Identifies the process. A SCAN cursor is not valid after a restart.
     run_id: String,
     /// A checksum of its slots.
     slots: u64,
@@ -21,7 +22,8 @@ pub(super) struct Master {
     arrivals: Option<Arrivals>,
 }
 
-/// What shows that keys have come to a master. One that was away when the scan passed its place leaves no other trace.
+/// Counters that change when keys are migrated to a master. They are the only sign that a key was elsewhere when the
+/// scan passed it.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 struct Arrivals {
     /// Its configuration epoch, which rises when it takes a slot back.
@@ -54,7 +56,7 @@ struct Listing {
     slotless: Vec<String>,
 }
 
-/// `visit` gets each with its number.
+/// Lists the masters, and calls `visit` with the index of each and a connection to it.
 pub(super) fn masters(
     endpoint: &Endpoint,
     mut visit: impl FnMut(usize, &mut Server) -> Result<(), Failure>,
@@ -104,7 +106,7 @@ pub(super) fn masters(
     Ok(masters)
 }
 
-/// Fails if a slot is on its way to or from this server, which only itself tells.
+/// Fails if a slot is being migrated to or from this server. Only the server itself reports that.
 fn check_slots(server: &mut Server) -> Result<Listing, Failure> {
     let nodes = server.link.expect("CLUSTER NODES").map_err(|trouble| {
         Failure::new(format!(

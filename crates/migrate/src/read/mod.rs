@@ -2,9 +2,9 @@
 //!
 //! | module | reads |
 //! | --- | --- |
-//! | `file` | a file or standard input, which holds an RDB file, commands, or one behind the other |
-//! | `rdb`, `opcode`, `foreign` | an RDB file; what Quorate has no type for, in order to get behind it |
-//! | `commands`, `lapsed` | lines of commands and RESP; which of them come too late for their key |
+//! | `file` | a file or standard input, which holds an RDB file, commands, or an RDB file followed by commands |
+//! | `rdb`, `opcode`, `foreign` | an RDB file; skips the types that Quorate lacks |
+//! | `commands`, `lapsed` | commands as lines or RESP; detects those that modify an expired key |
 //! | `log`, `manifest`, `scratch` | an append-only file; its directory; its keys while it is replayed |
 //! | `live`, `masters` | a running Redis; which servers have its keys |
 //! | `records` | the records of a backup |
@@ -44,7 +44,7 @@ pub(crate) enum Source {
     Log(Box<Log>),
 }
 
-/// Where another process can go on reading.
+/// A position in a source, from which another process can resume.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Position {
     File(file::Position),
@@ -53,7 +53,7 @@ pub(crate) enum Position {
 }
 
 impl Source {
-    /// For a cluster that cannot hold hashes whose fields have deadlines.
+    /// Makes the source leave out hashes with field deadlines, for a cluster that does not support them.
     pub(crate) fn leave_out_field_deadlines(&mut self) {
         match self {
             Source::File(file) => file.terms.has_field_deadlines = false,
@@ -70,7 +70,7 @@ impl Source {
         }
     }
 
-    /// The position in front of what [`Source::next`] has returned last.
+    /// The position just before the item that [`Source::next`] returned last.
     pub(crate) fn position(&self) -> Position {
         match self {
             Source::File(file) => Position::File(file.position),

@@ -1,4 +1,4 @@
-//! The first bytes of those records of an RDB file that are no keys.
+//! The opcodes of RDB records other than keys.
 
 /// Comes before a key to which a module has attached something, from Redis 8.6 on.
 pub(crate) const KEY_META: u8 = 243;

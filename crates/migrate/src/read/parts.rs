@@ -1,4 +1,4 @@
-//! Reads a value in Redis's form, part by part.
+//! Reads an RDB-encoded value in parts of bounded size, so that a large collection is never in memory as a whole.
 
 use quorate_model_redis::commands::dump::timed_hash::{self, TimedHash};
 use quorate_model_redis::commands::dump::{self, Input, Reader, Value};
@@ -9,12 +9,12 @@ use super::stream::{self, Pieces};
 use crate::item::{Item, Key, PART_BYTES, Part, Reason, WORDS_MAX, weight};
 use crate::stream::Piece;
 
-/// Room for the commands that give the last part its deadline and its name.
+/// Bytes reserved in the last part for the commands that set the deadline and rename the key.
 const LAST_PART_BYTES: usize = 1024;
 /// The longest score in RESP.
 const SCORE_BYTES: usize = 31;
 
-/// What the values are read for.
+/// The limits and the time that apply while values are read.
 #[derive(Clone, Copy)]
 pub(super) struct Terms {
     /// The size of the longest command.
@@ -26,7 +26,7 @@ pub(super) struct Terms {
 }
 
 impl Terms {
-    /// The cluster's limits only count for what is left at the end.
+    /// The limits for replaying an append-only file. The cluster's limits apply only to the resulting keys.
     pub(super) const REPLAY: Self = Self {
         bytes_max: 512 << 20,
         now_ms: None,
@@ -44,7 +44,7 @@ pub(super) struct Parts {
     deadline_ms: Option<i64>,
     encoding: u8,
     kind: Kind,
-    /// A stream keeps its own count.
+    /// The state for a stream, which does not use `pieces`.
     stream: Option<Box<Pieces>>,
     timed: Option<TimedHash>,
     /// How many pieces are left.
@@ -158,7 +158,7 @@ impl Parts {
         })
     }
 
-    /// The fields that have not expired.
+    /// Builds a hash from the fields that have not expired.
     fn hash_of(&self, mut fields: Vec<Field>, now_ms: Option<i64>) -> Value {
         if let Some(now_ms) = now_ms {
             let has_ended =
@@ -182,7 +182,7 @@ impl Parts {
     }
 }
 
-/// Whether a node takes the commands for a part.
+/// Whether the commands for this part are within a node's limits.
 pub(super) fn fits(key: &[u8], value: &Value, bytes_max: usize) -> bool {
     // In RESP a word has its length and five more bytes around it.
     let size = |word: &[u8]| word.len() + word.len().max(1).ilog10() as usize + 6;
@@ -209,7 +209,7 @@ pub(super) fn fits(key: &[u8], value: &Value, bytes_max: usize) -> bool {
     key.len() <= KEY_BYTES_MAX && words <= WORDS_MAX && bytes + 2 * key.len() + LAST_PART_BYTES <= bytes_max
 }
 
-/// The same for a part of a stream.
+/// Whether the commands for this part of a stream are within a node's limits.
 pub(super) fn pieces_fit(key: &[u8], pieces: &[Piece], bytes_max: usize) -> bool {
     let bytes: usize = pieces.iter().map(Piece::bytes).sum();
     key.len() <= KEY_BYTES_MAX

@@ -31,7 +31,7 @@ pub(super) struct Rdb {
     is_valkey: bool,
     version: u32,
     database: u64,
-    /// That of the next key.
+    /// The deadline of the next key.
     deadline_ms: Option<i64>,
     /// The offset of the record that is being read.
     begun: u64,
@@ -46,7 +46,7 @@ enum Record {
 }
 
 impl Rdb {
-    /// Nothing if these first bytes are not those of an RDB file.
+    /// Parses the header. Returns `None` if it is not that of an RDB file.
     pub(super) fn of_header(header: &[u8]) -> Option<Result<Self, String>> {
         let (is_valkey, digits) = match header.strip_prefix(b"VALKEY") {
             Some(digits) => (true, digits),
@@ -77,7 +77,7 @@ impl Rdb {
         })
     }
 
-    /// Nothing behind the checksum.
+    /// Returns the next item, or `None` once the final checksum is verified.
     pub(super) fn next(
         &mut self,
         reader: &mut Reader<Input<impl Read>>,
@@ -152,7 +152,7 @@ impl Rdb {
             database: self.database,
             name: reader.string()?,
         };
-        // A name that was passed over would look like the empty one.
+        // Fail if the reader skipped an oversized name, which would otherwise look like the empty key.
         reader.held()?;
         let deadline_ms = self.deadline_ms.take();
         if is_foreign {

@@ -18,7 +18,7 @@ pub(crate) struct Records {
     bytes_max: usize,
     has_begun: bool,
     is_left_out: bool,
-    /// Of a stream. A backup has them first, and without the length.
+    /// A stream's counters. A backup stores them first, and without the length.
     counters: Counters,
     /// The pieces that do not fill a part yet. A small stream must be one part, wherever a page has ended.
     pieces: Vec<Piece>,
@@ -49,7 +49,7 @@ impl Records {
             Content::Hash(all) => cut(all, |(field, value)| one(field) + one(value))
                 .map(Value::Hash)
                 .collect(),
-            // It may be the last record of its key.
+            // Keep an empty record, because it may be the last one of its key.
             Content::TimedHash(all) if all.is_empty() => vec![Value::TimedHash(all)],
             Content::TimedHash(all) => cut(all, |field| one(&field.name) + one(&field.value))
                 .map(Value::TimedHash)
@@ -93,7 +93,7 @@ impl Records {
         parts.map(item).collect()
     }
 
-    /// The parts that are complete. `StandIns` puts the pieces of several parts in order.
+    /// Decodes a stream's pieces, and returns the parts that are full. `Placeholders` orders the pieces across parts.
     fn stream(&mut self, stored: &[Bytes], is_last: bool) -> Option<Vec<Vec<Piece>>> {
         let mut pieces = std::mem::take(&mut self.pieces);
         for bytes in stored {

@@ -1,4 +1,4 @@
-//! The keys of an append-only file while it is replayed. They are in a temporary directory.
+//! A temporary on-disk key space in which an append-only file is replayed, with Quorate's own command implementations.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Seek as _, Write as _};
@@ -25,9 +25,9 @@ use crate::stand_ins::StandIns;
 pub(super) struct Scratch {
     replay: Replay<LsmEngine>,
     now_ms: i64,
-    /// The streams that were named for an uncertain trim, with their databases.
+    /// The streams, with their databases, for which an uncertain trim was already reported.
     doubted: BTreeSet<(u64, Vec<u8>)>,
-    /// It is dropped after the engine.
+    /// Declared last, so that it is removed after the engine is closed.
     _directory: TempDir,
 }
 
@@ -125,7 +125,7 @@ impl Scratch {
             };
             let from_ms = command.option("ABSTTL").map_or(self.now_ms, |_| 0);
             let deadline_ms = (time_ms != 0).then(|| time_ms.saturating_add(from_ms));
-            // Only a key that exists can be renamed.
+            // Renaming the key to itself tests whether it exists.
             let rename = ["RENAME".into(), name.clone(), name.clone()];
             if command.option("REPLACE").is_none() && self.run(*database, &rename)?.is_none() {
                 return Ok(Some(left_out(Reason::Refused)));
@@ -194,7 +194,7 @@ impl Scratch {
         let mut out = BufWriter::new(tempfile::tempfile().map_err(failed)?);
         out.write_all(b"VALKEY080").map_err(failed)?;
         self.replay.save(&mut out, head).map_err(stopped)?;
-        // A checksum of zero is none.
+        // A checksum of zero disables the check.
         out.write_all(&[END, 0, 0, 0, 0, 0, 0, 0, 0]).map_err(failed)?;
         out.rewind().map_err(failed)?;
         out.into_inner().map_err(|error| failed(io::Error::from(error)))

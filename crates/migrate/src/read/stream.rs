@@ -1,4 +1,4 @@
-//! Reads a stream in Redis's form, piece by piece. Each later encoding has added to the one before.
+//! Reads an RDB-encoded stream piece by piece. Each newer encoding adds fields to the previous one.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,16 +20,17 @@ const WITH_ACTIVE_TIMES: u8 = 21;
 const WITH_PRODUCERS: u8 = 26;
 const WITH_HANDED_BACK: u8 = 27;
 
-/// A group's pending entries come before the consumers that have them, and are held until then. So many take 500 MiB.
+/// The most pending entries of one group, about 500 MiB. They are buffered, because RDB lists them before the consumers
+/// that own them.
 const PENDING_MAX: usize = 8_000_000;
 
 /// What is read next.
 enum Stage {
-    /// So many are left.
+    /// The stream's nodes of entries; this many remain.
     Nodes(u64),
     Group,
     Consumer,
-    /// So many pending entries of this consumer.
+    /// A consumer's pending entries; this many remain.
     Owned(Bytes, u64),
     /// What follows the pending entries of the group's last consumer.
     GroupEnd,
@@ -41,14 +42,14 @@ pub(super) struct Pieces {
     stage: Stage,
     /// How many entries were read, and the id of the last one.
     entries: (u64, Id),
-    /// How many are left.
+    /// The numbers of groups, and of consumers in the current group, that remain.
     groups: u64,
     consumers: u64,
     group: Bytes,
-    /// With the time of the last delivery, and their number.
+    /// Pending entries whose consumer is not known yet, with the time of the last delivery and the delivery count.
     unowned: BTreeMap<Id, (u64, u64)>,
     ready: VecDeque<Piece>,
-    /// Something was passed over, so the pieces are not the whole stream.
+    /// Whether something oversized was skipped, so that the pieces are incomplete.
     pub(super) is_too_large: bool,
 }
 
@@ -96,7 +97,8 @@ impl Pieces {
             Stage::Nodes(0) => self.counters(reader)?,
             Stage::Nodes(left) => {
                 for (id, strings) in reader.stream_node()? {
-                    // The receiver would refuse only this entry, and the key would get its name without it.
+                    // Fail on an id that is out of order. The target would refuse only that entry, leaving an
+                    // incomplete stream.
                     self.entries = (self.entries.0 + 1, Some(id).filter(|id| *id > self.entries.1)?);
                     self.ready.push_back(Piece::Entry(id, strings));
                 }
@@ -133,7 +135,7 @@ impl Pieces {
             added: stated,
         };
         if self.encoding >= WITH_COUNTERS {
-            // The first entry says its id itself.
+            // Skip the first id, which the first entry already gives.
             id(reader)?;
             (counters.deleted_id, counters.added) = (id(reader)?, reader.number()?);
         }
@@ -191,7 +193,8 @@ impl Pieces {
 
     fn end_group(&mut self, reader: &mut Reader<impl Input>) -> Option<Stage> {
         if self.encoding >= WITH_HANDED_BACK {
-            // These are pending without a consumer. Here they get one without a name, from which they can be claimed.
+            // These entries are pending without a consumer. Assign them to one with an empty name, from which they can
+            // be claimed.
             for at in 0..reader.number()? {
                 if at == 0 {
                     self.consumer(Bytes::new(), 0, 0);

@@ -25,7 +25,7 @@ fn read(bytes: &[u8]) -> Result<Vec<Item>, String> {
         .collect()
 }
 
-/// The items in words.
+/// Describes the items as text.
 fn told(bytes: &[u8]) -> Vec<String> {
     let tell = |item| match item {
         Item::Part(Part {

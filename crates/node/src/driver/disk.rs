@@ -1,5 +1,5 @@
-//! The disk's thread. It writes in order, syncs once for all writes that are waiting, and does housekeeping when idle.
-//! So a slow disk delays neither heartbeats nor elections.
+//! The disk thread. It writes in order, syncs once for all waiting writes (group commit), and cleans up the log when
+//! idle. Because it is a separate thread, a slow disk does not delay heartbeats.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,7 +25,7 @@ enum Work {
 /// The token of the newest durable write, or the reason why the member must stop (P2).
 pub(super) type Written = Result<LogToken, FatalError>;
 
-/// The thread. Dropping this ends and joins it.
+/// The handle of the disk thread. Dropping it stops and joins the thread.
 pub(super) struct DiskThread {
     work: Option<Sender<Work>>,
     written: Receiver<Written>,

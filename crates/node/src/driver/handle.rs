@@ -1,4 +1,4 @@
-//! Starts members, and the handle with which the application uses one.
+//! [`Node::spawn`], which starts a member, and the [`Handle`] through which the application uses it.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -26,7 +26,7 @@ use crate::{
 
 const WAKER: Token = Token(0);
 
-/// A member of a group that replicates a log.
+/// The entry point for starting a member of a group; see [`Node::spawn`].
 #[derive(Debug)]
 pub struct Node;
 
@@ -50,7 +50,7 @@ fn system(what: &'static str) -> impl FnOnce(io::Error) -> SpawnError {
 impl Node {
     /// Starts a member: two threads, a socket, and the files in its directory.
     ///
-    /// The stream delivers the newest snapshot first, if there is one, and then the commands behind it.
+    /// The stream first delivers the newest snapshot, if there is one, and then the commands after it.
     ///
     /// # Errors
     ///
@@ -147,8 +147,8 @@ impl Node {
 }
 
 impl Handle {
-    /// Starts a command. On success it is in this leader's log, and not committed yet: [`crate::Applied`] says how to
-    /// find out how it ends.
+    /// Proposes a command. On success it is in this leader's log, but not committed yet. See [`crate::Applied`] for how
+    /// to learn its outcome.
     ///
     /// # Errors
     ///
@@ -171,7 +171,7 @@ impl Handle {
         (status.term, status.is_leader())
     }
 
-    /// The state of the member after its last turn.
+    /// The member's status, as of the last iteration of its event loop.
     #[must_use]
     pub fn status(&self) -> Status {
         self.member
@@ -195,9 +195,9 @@ impl Handle {
             .unwrap_or(Err(SnapshotError::Stopped))
     }
 
-    /// Makes linearizable reads possible on any member. It returns a command index. A member that has applied that
-    /// command may answer reads that came before this call. That costs a round of messages, which simultaneous reads
-    /// share, and no write.
+    /// Returns a read index for linearizable reads, on any member. Once the application has applied the command with
+    /// this index, it may answer the reads that arrived before this call. This costs one round of messages, which
+    /// concurrent reads share, and no disk write.
     ///
     /// # Errors
     ///
@@ -229,7 +229,7 @@ impl Handle {
         self.change([Change::AddLearner { id, address }])
     }
 
-    /// Adds a voter, or makes a voter of a learner. See [`Handle::change`].
+    /// Adds a voter, or promotes a learner. See [`Handle::change`].
     ///
     /// # Errors
     ///
@@ -282,7 +282,7 @@ impl Handle {
         self.member.stop();
     }
 
-    /// The reason why the member stopped, if it was not told to.
+    /// The error that stopped the member. `None` while it runs, and after a normal shutdown.
     #[must_use]
     pub fn failure(&self) -> Option<Arc<FatalError>> {
         self.member

@@ -1,4 +1,5 @@
-//! Runs a member in a process: one thread for sockets and the machine, one for the disk, and the handles to them.
+//! Runs a member with real I/O: one thread for the sockets and the deterministic `Machine`, one for the disk, and the
+//! application's handles to them.
 
 mod disk;
 mod handle;
@@ -37,7 +38,7 @@ impl Transport {
         })
     }
 
-    /// The address on which it listens.
+    /// The address on which the member listens.
     ///
     /// # Errors
     ///
@@ -55,7 +56,7 @@ impl Transport {
     }
 }
 
-/// A member's directory.
+/// The data directory of a member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Directory {
     pub(crate) path: PathBuf,

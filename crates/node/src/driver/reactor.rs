@@ -1,5 +1,5 @@
-//! The node's thread. It waits for sockets, requests and the disk, passes the inputs to the machine, and carries out
-//! its effects.
+//! The node's event loop. Each iteration (a turn) waits for sockets, requests and the disk, passes these inputs to the
+//! `Machine`, and carries out its effects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::SyncSender;
@@ -69,7 +69,7 @@ impl Inbox {
         requests.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    /// Refuses further requests and drops those that wait, which tells the callers.
+    /// Refuses further requests and drops the queued ones. Their callers see a closed channel, and return `Stopped`.
     fn close(&self) {
         let closed = self
             .requests
@@ -141,7 +141,7 @@ impl Reactor {
         let mut events = Events::with_capacity(256);
         let mut peer_events = Vec::new();
         let mut timer_us = 0;
-        // Opening left work, such as the first snapshot.
+        // Startup may have produced effects already, such as delivering the newest snapshot.
         self.end_turn(&mut peer_events)?;
         loop {
             let now_us = self.now_us();
@@ -237,7 +237,7 @@ impl Reactor {
                 NodeMessage::SnapshotChunk(_) | NodeMessage::SnapshotAck(_) => Channel::Bulk,
                 NodeMessage::Raft(_) | NodeMessage::Removed => Channel::Raft,
             };
-            // If the member is not connected, Raft sends what matters again.
+            // A message to a disconnected member is dropped. Raft retries as needed.
             self.peers.send(StoreId(to.0), channel, &message);
         }
         self.peers.flush(peer_events);

@@ -182,7 +182,7 @@ fn apply<S: StateMachine>(stream: AppliedStream, shared: &Shared<S>, handle: &Ha
         if let Some((index, state)) = snapshot
             && let Err(error) = handle.snapshot(index, state)
         {
-            tracing::warn!(%error, "the snapshot was not taken over");
+            tracing::warn!(%error, "the application's snapshot was refused, so the log keeps growing");
         }
     }
     let done = shared.lock().give_up();

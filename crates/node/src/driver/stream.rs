@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::reactor::Inbox;
 use crate::Applied;
 
-/// The node is told after this many items that were taken, and when none is left.
+/// Wakes the node's thread each time the application has taken this many items, and when the queue becomes empty.
 const REPORT_EVERY: u64 = 64;
 
 #[derive(Debug, Default)]
@@ -56,11 +56,12 @@ impl Queue {
     }
 }
 
-/// What the application gets, in order. The member delivers only so many bytes ahead of the application
-/// ([`crate::Config::max_untaken_bytes`]). So an application that is slow or stops reading the stream holds up the
-/// whole group while its member leads.
+/// The stream of committed commands and snapshots that the application applies, in order.
 ///
-/// An application that needs no more items can drop the stream. The member goes on as a voter.
+/// The member delivers at most [`crate::Config::max_untaken_bytes`] ahead of the application. If the leader's
+/// application is slow or stops reading, this backpressure stalls the whole group.
+///
+/// An application that needs no more items can drop the stream. The member keeps taking part in the group.
 #[derive(Debug)]
 pub struct AppliedStream {
     pub(super) queue: Arc<Queue>,

@@ -1,4 +1,4 @@
-//! Replaces small files as a whole: a new file is written, synced and renamed.
+//! Atomic replacement of small files: write a temporary file, sync it, and rename it.
 
 use std::io;
 

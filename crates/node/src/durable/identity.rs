@@ -1,4 +1,6 @@
-//! The file that says which member owns the directory, and the file with the incarnations of its peers (P7, P8).
+//! The identity files: `NODE` says which member owns the directory, and `PEERS` holds the incarnations of its peers
+//! (P7, P8). An incarnation is a random number drawn when a directory is formatted, so peers can detect a member that
+//! has lost its disk and reuses its id.
 //!
 //! ```text
 //! NODE    "QUORNODE" | version u32 | cluster u128 | node u64 | incarnation u128 | crc32c u32
@@ -74,8 +76,8 @@ pub(super) fn take_header(
     })
 }
 
-/// Checks the checksum at the end of a file. The version comes first, because in a newer one the checksum may be
-/// elsewhere.
+/// Verifies the checksum at the end of a file. The version is checked first, because a newer format may store the
+/// checksum elsewhere.
 fn check_sum<'a>(name: &str, bytes: &'a [u8], magic: &[u8; 8]) -> Result<(Identity, &'a [u8]), OpenError> {
     let mut rest = bytes;
     let identity = take_header(name, &mut rest, magic, VERSION)?;

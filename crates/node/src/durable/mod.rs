@@ -28,10 +28,10 @@ use crate::members::{AddressBook, SnapshotBody};
 use crate::numbers::Numbers;
 use crate::{Config, FatalError, NodeId, OpenError, Start};
 
-/// The group's log, as a shard of the shared log.
+/// The log format can hold many shards. This crate uses only this one.
 pub(crate) const LOG: ShardId = ShardId(1);
-/// The log begins behind this entry, which stands for the first voters. A member that is added later lacks it, and
-/// therefore gets a snapshot with the voters.
+/// The position of the initial snapshot, which holds the first voters. The log begins after it, so a member that is
+/// added later always gets a snapshot, and with it the configuration.
 const FIRST: (Index, Term) = (Index(1), Term(1));
 
 /// Data to make durable. Writes are carried out in order.
@@ -147,7 +147,7 @@ impl<D: Disk + Clone> Durable<D> {
             return Err(damaged(
                 snapshot::NAME,
                 format!(
-                    "ends at {index}, but the log begins behind {}: files of different times",
+                    "ends at {index}, but the log begins after {}: the snapshot is older than the log",
                     base.0
                 ),
             ));

@@ -1,4 +1,5 @@
-//! Membership changes and transfers of leadership.
+//! Membership changes and leadership transfers: validates and proposes them, applies committed changes, and answers the
+//! caller once the outcome is known.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,8 +17,8 @@ use crate::{Applied, Change, ChangeError, FatalError, Membership, NodeId, Transf
 
 /// The membership as it was applied, and the pending change and transfer.
 pub(super) struct Members {
-    /// Never empty. Begins with the membership at the newest snapshot, because a new snapshot needs the one at its
-    /// position.
+    /// The history of the membership since the newest snapshot, oldest first. Never empty. A new snapshot needs the
+    /// membership as of its index.
     versions: VecDeque<MembershipVersion>,
     change: Option<PendingChange>,
     transfer: Option<PendingTransfer>,
@@ -79,14 +80,14 @@ impl Members {
         &self.versions[after.saturating_sub(1)]
     }
 
-    /// Drops what only positions before `index` need.
+    /// Drops the versions that were superseded at or before `index`.
     pub(super) fn forget_before(&mut self, index: Index) {
         while self.versions.get(1).is_some_and(|next| next.from <= index) {
             self.versions.pop_front();
         }
     }
 
-    /// A snapshot was installed and replaces everything that was applied.
+    /// Resets the membership to that of an installed snapshot. The outcome of a pending change is then unknown.
     pub(super) fn installed(&mut self, at: &SnapshotMeta, book: AddressBook, effects: &mut Effects) {
         effects.addresses = Some(book.addresses.clone());
         self.versions = VecDeque::from([MembershipVersion {
@@ -95,12 +96,12 @@ impl Members {
             book,
         }]);
         if let Some(change) = self.change.take() {
-            let error = ChangeError::Unknown("the member moved past it by a snapshot");
+            let error = ChangeError::Unknown("a snapshot replaced its log entry");
             effects.replies.push((change.request, Reply::Change(Err(error))));
         }
     }
 
-    /// Looks at a committed entry. It may show that the pending change will not take effect.
+    /// Fails the pending change if this committed entry shows that it will never take effect.
     pub(super) fn committed(&mut self, entry: &Entry, effects: &mut Effects) {
         let Some(change) = self.change.take_if(|change| !change.entered) else {
             return;
@@ -119,7 +120,8 @@ impl Members {
         }
     }
 
-    /// A membership change was applied.
+    /// Records an applied membership change, notifies removed members, and answers the caller if the change is
+    /// complete.
     pub(super) fn applied(
         &mut self,
         own: NodeId,
@@ -288,7 +290,7 @@ impl Machine {
         }
     }
 
-    /// Another member says that this one was removed from the group. It takes no further part (M4).
+    /// Stops taking part in the group, after a peer has reported that this member was removed (M4).
     pub(super) fn retire(&mut self) {
         if self.removed {
             return;

@@ -5,8 +5,8 @@
 //! [`Machine::advance`], and carries out what [`Machine::take_effects`] returns: writes in order, everything else at
 //! once. `driver` does that with threads, sockets and files, [`crate::sim`] on virtual time.
 //!
-//! [`Member`] keeps the rules of consensus: what may be sent before a write is durable, and which reads a round
-//! confirms. This module adds the numbers of commands, the addresses of members, and snapshots.
+//! [`Member`] enforces Raft's rules: what may be sent before a write is durable, and which reads a heartbeat round
+//! confirms. This module adds command indexes, members' addresses, and snapshots.
 
 mod members;
 mod reads;
@@ -67,7 +67,7 @@ pub(crate) struct Effects {
 /// Items that were delivered to the application together.
 #[derive(Debug)]
 struct Delivery {
-    /// How many items had been delivered in all after these.
+    /// The total number of items delivered, including these.
     count: u64,
     /// The last entry that they contain.
     through: Index,
@@ -81,7 +81,7 @@ struct MembershipVersion {
     book: AddressBook,
 }
 
-/// A member.
+/// The deterministic state machine of one member.
 pub(crate) struct Machine {
     member: Member<reads::Read>,
     limits: Config,
@@ -98,14 +98,14 @@ pub(crate) struct Machine {
     delivered: Index,
     delivered_term: Term,
     commands: u64,
-    /// Items that were delivered, and that the application has taken.
+    /// The total numbers of items that were delivered, and that the application has taken.
     delivered_count: u64,
     taken_count: u64,
     untaken: VecDeque<Delivery>,
 
     // Reads.
     rounds: Rounds,
-    /// The newest round when lost responses were last looked for, and the time of that.
+    /// The newest read round at the last check for lost responses, and the time of that check.
     rounds_checked: (ReadContext, u64),
 
     members: members::Members,
@@ -217,7 +217,8 @@ impl Machine {
         }
         match message {
             NodeMessage::Raft(message) => {
-                // Snapshots come in chunks, not in Raft's own message. The names in the message must match its sender.
+                // Drop Raft's own snapshot message, because snapshots arrive in chunks, and messages with a wrong
+                // sender or receiver.
                 if message.from == from
                     && message.to == self.member.id()
                     && !matches!(message.body, MessageBody::Snapshot(_))
@@ -238,7 +239,7 @@ impl Machine {
         }
     }
 
-    /// Messages to `peer` may have been lost.
+    /// Reports that messages to `peer` may have been lost.
     pub(crate) fn unreachable(&mut self, peer: NodeId) {
         self.member.report_unreachable(peer);
     }
@@ -268,13 +269,13 @@ impl Machine {
         self.next_tick_us
     }
 
-    /// The application has taken `count` items in all.
+    /// Reports that the application has taken `count` items in total.
     pub(crate) fn taken(&mut self, count: u64) -> Result<(), FatalError> {
         self.taken_count = self.taken_count.max(count);
         self.report_taken()
     }
 
-    /// Tells the core how far the application is. The core limits how much is delivered ahead of it.
+    /// Reports the entries that the application has taken as applied, so that Raft hands out more.
     fn report_taken(&mut self) -> Result<(), FatalError> {
         while let Some(delivered) = self.untaken.front()
             && delivered.count <= self.taken_count

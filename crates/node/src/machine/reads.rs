@@ -1,4 +1,5 @@
-//! Linearizable reads: a quorum confirms them, and they are answered once the entries that they need are delivered.
+//! Read barriers (read index): a quorum confirms the leader's commit index, and the barrier is answered once the
+//! entries up to that index are delivered.
 
 use quorate_raft::Index;
 
@@ -22,7 +23,7 @@ impl Machine {
         }
     }
 
-    /// Answers reads for which enough is delivered.
+    /// Answers the reads whose read index has been delivered.
     pub(super) fn answer_reads(&mut self) {
         while let Some(reads) = self.member.reads_mut().take_ready(self.delivered) {
             for read in reads {

@@ -1,9 +1,8 @@
-//! Snapshots: those that the application makes, those that are sent to members far behind, and those received from a
-//! leader.
+//! Stores the application's snapshots, sends them to lagging members, and installs those received from the leader.
 //!
-//! A snapshot is sent in chunks, several of them ahead of the acknowledgements. If none is acknowledged for some time,
-//! sending resumes behind the last acknowledgement. After several attempts without progress the core is told that the
-//! snapshot failed, and decides what to do.
+//! A snapshot is sent in chunks, with a sliding window. If no chunk is acknowledged for some time, sending resumes
+//! after the last acknowledged one. After several attempts without progress, the failure is reported to Raft, which
+//! decides whether to send another.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +17,7 @@ use crate::members::SnapshotBody;
 use crate::numbers::Numbers;
 use crate::{Applied, CommandIndex, FatalError, NodeId, SnapshotError};
 
-/// Chunks that are sent ahead of the acknowledgements.
+/// The most unacknowledged chunks in flight.
 const WINDOW_CHUNKS: usize = 4;
 /// Attempts without progress after which sending a snapshot has failed.
 const ATTEMPTS_MAX: u32 = 10;
@@ -77,7 +76,7 @@ impl Snapshots {
     }
 }
 
-// ---- made here ----
+// ---- local snapshots ----
 
 impl Machine {
     /// Takes a snapshot of the application that covers all commands up to `index`. Ignores it if there is a newer one
@@ -96,7 +95,8 @@ impl Machine {
         if self.removed || self.snapshots.saving.is_some() || index.0 <= self.numbers.in_snapshot() {
             return Ok(());
         }
-        // Entries behind the last command that are not commands do not change the application's state.
+        // The snapshot can also cover the non-command entries after the last command: they do not change the
+        // application's state.
         let position = self.numbers.end_of(index.0).min(self.delivered);
         let Ok(term) = self.member.term_at(position) else {
             return Ok(());
@@ -235,7 +235,7 @@ impl Machine {
 // ---- receiving ----
 
 impl Machine {
-    /// The core installs a received snapshot, and the log begins behind it.
+    /// Adopts a received snapshot that Raft has accepted. The log restarts after its index.
     pub(super) fn install(&mut self, snapshot: &Snapshot) -> Result<(), FatalError> {
         let body = SnapshotBody::of(snapshot)?;
         let index = snapshot.meta.index;
@@ -324,9 +324,9 @@ impl Machine {
             let Incoming {
                 term, mut meta, data, ..
             } = incoming;
-            // The snapshot may be older than the addition of this member, and the core refuses a snapshot without
-            // itself. So the member adds itself as a learner. That changes no quorum, and the entry that adds it
-            // follows.
+            // The snapshot may predate the addition of this member, and Raft refuses a snapshot whose configuration
+            // lacks the receiver. So the member adds itself as a learner. That changes no quorum, and the entry that
+            // really adds it follows.
             let (own, conf) = (self.member.id(), &mut meta.conf_state);
             let members = [&conf.voters, &conf.learners, &conf.voters_outgoing];
             if !members.into_iter().flatten().any(|id| *id == own) {

@@ -1,4 +1,5 @@
-//! The end of a turn: carries out what the member wants stored, sent and applied.
+//! Processes Raft's `Ready` at the end of each iteration of the event loop (a turn), and turns it into effects:
+//! messages, writes and items for the application.
 
 use bytes::Bytes;
 use quorate_member::{LogToken, LogWrites};
@@ -10,7 +11,7 @@ use crate::durable::Write;
 use crate::{Applied, CommandIndex, FatalError};
 
 impl Machine {
-    /// Handles the inputs since the last call.
+    /// Produces the effects of all inputs since the last call.
     pub(crate) fn advance(&mut self) -> Result<(), FatalError> {
         if self.removed {
             return Ok(());
@@ -32,7 +33,7 @@ impl Machine {
         Ok(())
     }
 
-    /// The write with this token is durable, and so are all before it.
+    /// Reports that the write with this token, and all before it, are durable.
     pub(crate) fn written(&mut self, token: LogToken) -> Result<(), FatalError> {
         if self.removed {
             return Ok(());

@@ -50,7 +50,7 @@ impl Default for Options {
     }
 }
 
-/// A request that is answered later.
+/// Identifies a pending request, whose result is collected later with one of the `take_` methods of [`Cluster`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Ticket(u64);
 
@@ -243,7 +243,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// As a real member refuses its directory.
+    /// [`OpenError`] in the cases in which a real member would refuse its directory.
     pub fn try_restart(&mut self, id: NodeId) -> Result<(), OpenError> {
         let (incarnation, process) = (u128::from(self.rng.next_u64()), self.rng.next_u64());
         let now_us = self.now_us;
@@ -285,12 +285,11 @@ impl Cluster {
 
     // ---- what an application does ----
 
-    /// As [`crate::Handle::start`]. Messages are sent at the same virtual time, together for all commands that are
-    /// started at it.
+    /// Like [`crate::Handle::start`]. Commands that are started at the same virtual time are replicated together.
     ///
     /// # Errors
     ///
-    /// As there, and [`StartError::Stopped`] if the member is not running.
+    /// As for [`crate::Handle::start`], and [`StartError::Stopped`] if the member is not running.
     pub fn start(&mut self, id: NodeId, command: &[u8]) -> Result<Started, StartError> {
         let Some(running) = self.running_mut(id) else {
             return Err(StartError::Stopped);
@@ -342,7 +341,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// As there.
+    /// As for [`crate::Handle::snapshot`].
     pub fn snapshot(
         &mut self,
         id: NodeId,
@@ -446,7 +445,7 @@ impl Cluster {
         self.events.push(Reverse((due_us, self.sequence, event)));
     }
 
-    /// Schedules the end of the member's turn at this virtual time, behind the other events of that time.
+    /// Schedules the end of the member's turn for the current virtual time, after the other events of that time.
     fn turn_later(&mut self, id: NodeId) {
         let Some(member) = self.members.get_mut(&id) else {
             return;

@@ -1,4 +1,5 @@
-//! A simulated network in memory, on virtual time.
+//! A simulated network on virtual time, which can delay, drop, duplicate and reorder messages, and partition the
+//! members.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -71,7 +72,7 @@ pub struct Counters {
     pub lost: u64,
 }
 
-/// Something that arrives.
+/// A message or notification that is due.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Delivery {
     /// The sender.
@@ -82,7 +83,7 @@ pub struct Delivery {
     pub what: What,
 }
 
-/// What arrives.
+/// The content of a [`Delivery`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum What {
     /// A message, for `to`.
@@ -100,7 +101,7 @@ pub struct Network {
     in_flight: BinaryHeap<Reverse<InFlight>>,
     sequence: u64,
     cut: BTreeSet<NodeId>,
-    /// The part of the network in which a member is. Members without an entry are in part 0.
+    /// The partition of each member. Members without an entry are in partition 0.
     parts: BTreeMap<NodeId, u32>,
     /// From one member to another: when the newest message is due, to keep them in order.
     in_order: BTreeMap<(NodeId, NodeId), u64>,
@@ -177,8 +178,8 @@ impl Network {
         !self.cut.contains(&id)
     }
 
-    /// Divides the network: messages between two of the parts are lost. All members that are not named form one more
-    /// part. Replaces an earlier division.
+    /// Partitions the network: messages between different parts are lost. The members that are not listed form one more
+    /// part. Replaces any earlier partition.
     pub fn divide(&mut self, parts: &[&[NodeId]]) {
         self.parts = parts
             .iter()
