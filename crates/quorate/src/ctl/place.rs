@@ -24,8 +24,9 @@ pub(super) enum Place {
                       lists the shards that are not there yet."
     )]
     Config {
-        /// Number of the config, from 0 [default: the newest]
-        num: Option<u64>,
+        /// Number of the config, from 0, or -1 for the newest
+        #[arg(default_value_t = -1, allow_negative_numbers = true, value_parser = clap::value_parser!(i64).range(-1..))]
+        num: i64,
     },
     /// Create groups of stores, and give them their share of the shards
     #[command(
@@ -120,7 +121,7 @@ pub(super) struct PlaceOptions {
 pub(super) fn run(target: &Target, place: Place, format: Format) -> Result<(), Failure> {
     let ids = |ids: Vec<u64>| ids.into_iter().map(|id| id.to_string());
     let (words, options): (Vec<String>, PlaceOptions) = match place {
-        Place::Config { num } => return config(target, num, format),
+        Place::Config { num } => return config(target, u64::try_from(num).ok(), format),
         Place::Moves => return moves::print(target, format),
         Place::Join { groups, options } => {
             let mut words = vec!["JOIN".to_owned()];
@@ -172,7 +173,7 @@ pub(super) fn run(target: &Target, place: Place, format: Format) -> Result<(), F
         }
         planned
     } else {
-        // A change that would be refused anyway needs no question.
+        // Do not ask for confirmation of a change that would be refused anyway.
         if let Some(warning) = warning
             && send("PLAN", Effect::Read).is_ok()
         {
@@ -189,8 +190,8 @@ pub(super) fn run(target: &Target, place: Place, format: Format) -> Result<(), F
     options.follow.run(target, format)
 }
 
-fn words(verb: &str, behind: impl Iterator<Item = String>) -> Vec<String> {
-    std::iter::once(verb.to_owned()).chain(behind).collect()
+fn words(verb: &str, rest: impl Iterator<Item = String>) -> Vec<String> {
+    std::iter::once(verb.to_owned()).chain(rest).collect()
 }
 
 /// Adds to a refusal which groups and stores it is about, if that can be found out.
@@ -284,6 +285,29 @@ fn group_and_stores(text: &str) -> Result<(u64, Vec<StoreName>), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn config_minus_one_is_the_default_which_means_the_newest() {
+        let num = |line: &str| {
+            let matches = crate::cli::definition()
+                .try_get_matches_from(line.split(' '))
+                .ok()?;
+            let config = matches.subcommand_matches("ctl")?.subcommand_matches("config")?;
+            config.get_one::<i64>("num").copied()
+        };
+        for (rest, wanted) in [
+            ("", Some(-1)),
+            (" -1", Some(-1)),
+            (" -- -1", Some(-1)),
+            (" -1 --json", Some(-1)),
+            (" 0", Some(0)),
+            (" 7", Some(7)),
+            (" -2", None),
+            (" x", None),
+        ] {
+            assert_eq!(num(&format!("quorate ctl config{rest}")), wanted, "{rest}");
+        }
+    }
 
     #[test]
     fn groups_are_an_id_and_a_list_of_stores() {
