@@ -13,7 +13,7 @@ fn main() {
     println!("cargo::rustc-env=VERSION_AND_COMMIT={version} ({commit})");
 }
 
-/// For sources without their repository, as in a container.
+/// The commit from `QUORATE_COMMIT`, for builds without the repository, as in a container.
 fn given() -> Option<String> {
     println!("cargo::rerun-if-env-changed=QUORATE_COMMIT");
     env::var("QUORATE_COMMIT")
@@ -28,15 +28,15 @@ fn of_package() -> Option<String> {
 }
 
 fn of_checkout() -> Option<String> {
-    // Each commit would compile this package and its tests again, which only a build for installation is worth.
+    // Skip this in debug builds, where every commit would otherwise recompile the package and its tests.
     if env::var("PROFILE").as_deref() == Ok("debug") {
         return Some("development build".to_owned());
     }
-    // A copy of the sources may lie in somebody else's repository.
+    // Make sure that this is our repository, and not another one into which the sources were copied.
     git(&["rev-parse", "--show-prefix"]).filter(|prefix| prefix == "crates/quorate/")?;
     for name in ["HEAD", "refs/heads", "reftable"] {
         let path = git(&["rev-parse", "--git-path", name])?;
-        // To cargo a missing file has always changed.
+        // Cargo treats a missing file as always changed.
         if Path::new(&path).exists() {
             println!("cargo::rerun-if-changed={path}");
         }

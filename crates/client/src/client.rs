@@ -17,7 +17,7 @@ use quorate_client_core::{
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{sleep_until, timeout_at};
 
-use crate::counters::{Counters, Counting, count};
+use crate::counters::{AtomicCounters, Counters, count};
 use crate::net::{Frame, Listener, Pool};
 use crate::options::Options;
 use crate::resp::{self, Reply};
@@ -63,7 +63,7 @@ struct Shared {
     machine: Mutex<Machine>,
     /// Notified when an attempt to open a session finishes, and when a write finishes.
     sessions_changed: Notify,
-    counting: Counting,
+    counting: AtomicCounters,
     has_transactions: AtomicBool,
     /// The origin of the times that are passed to the machine.
     begun: Instant,
@@ -83,7 +83,7 @@ enum Via<'a> {
     /// The connection that all ordinary commands share. The frame's commands are sent first in each attempt.
     Shared(&'a Frame),
     /// A dedicated connection, for a blocking command.
-    Own,
+    Dedicated,
     /// A new connection for the frame's subscriptions. It is stored in the option if the node confirms all of them.
     Listener(&'a Frame, &'a mut Option<Listener>),
 }
@@ -139,7 +139,7 @@ impl Client {
             permits: Semaphore::new(options.in_flight_max),
             machine: Mutex::new(Machine::new(&seeds, settings, seed)),
             sessions_changed: Notify::new(),
-            counting: Counting::default(),
+            counting: AtomicCounters::default(),
             has_transactions: AtomicBool::new(false),
             begun: Instant::now(),
         };
@@ -169,11 +169,11 @@ impl Client {
 
     /// Runs a command. An error reply of the server becomes an [`Error`].
     pub(crate) async fn run(&self, request: Request<'_>) -> Result<Reply, Error> {
-        self.run_behind(&Frame::default(), request).await
+        self.run_after(&Frame::default(), request).await
     }
 
     /// Like [`Client::run`], but sends the commands in `queued` first in each attempt, as MULTI and EXEC need.
-    pub(crate) async fn run_behind(&self, queued: &Frame, request: Request<'_>) -> Result<Reply, Error> {
+    pub(crate) async fn run_after(&self, queued: &Frame, request: Request<'_>) -> Result<Reply, Error> {
         let slot = request.key.map(|key| self.shared.slot_of(key));
         self.run_at(slot, queued, request).await
     }
@@ -227,8 +227,13 @@ impl Client {
             .machine()
             .begin_blocking(request.effect, slot, times, shared.now());
         let attempts = &self.shared.counting.attempts;
-        self.repeat(&mut Running { shared, command }, Via::Own, request.args, attempts)
-            .await
+        self.repeat(
+            &mut Running { shared, command },
+            Via::Dedicated,
+            request.args,
+            attempts,
+        )
+        .await
     }
 
     /// Opens a subscription connection to any node, preferring another node than the one whose connection was `lost`.
@@ -289,8 +294,8 @@ impl Client {
                     let end = match &mut via {
                         Via::Shared(queued) => pool.ask(&route, frame(queued, args, once), until).await,
                         // Boxed, so that the futures of ordinary commands stay small.
-                        Via::Own => {
-                            Box::pin(pool.ask_alone(&route, frame(&Frame::default(), args, once), until))
+                        Via::Dedicated => {
+                            Box::pin(pool.ask_dedicated(&route, frame(&Frame::default(), args, once), until))
                                 .await
                         }
                         Via::Listener(frame, kept) => Box::pin(pool.listen(&route, frame, until, kept)).await,

@@ -22,7 +22,7 @@ pub struct Counters {
 /// The atomic counters from which [`Counters`] is read. They are read one by one, so the result is not a consistent
 /// snapshot.
 #[derive(Debug, Default)]
-pub(crate) struct Counting {
+pub(crate) struct AtomicCounters {
     pub(crate) commands: AtomicU64,
     pub(crate) attempts: AtomicU64,
     pub(crate) hints: AtomicU64,
@@ -34,7 +34,7 @@ pub(crate) fn count(one: &AtomicU64) {
     one.fetch_add(1, Ordering::Relaxed);
 }
 
-impl Counting {
+impl AtomicCounters {
     pub(crate) fn read(&self) -> Counters {
         let read = |one: &AtomicU64| one.load(Ordering::Relaxed);
         Counters {

@@ -131,7 +131,7 @@ impl Client {
 }
 
 fn unexpected(reply: &Reply) -> Error {
-    Error::Unavailable(Reason::Server(format!("a reply that does not fit: {reply:?}")))
+    Error::Unavailable(Reason::Server(format!("unexpected reply: {reply:?}")))
 }
 
 /// The value of the field with this name.

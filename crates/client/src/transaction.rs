@@ -85,7 +85,7 @@ impl Client {
         }
         let effect = if only_reads { Effect::Read } else { Effect::Once };
         let args: &[&[u8]] = &[b"EXEC"];
-        match self.run_behind(&queued, Request { effect, key, args }).await? {
+        match self.run_after(&queued, Request { effect, key, args }).await? {
             Reply::Array(replies) if replies.len() == commands.len() => Ok(Some(replies)),
             Reply::Nil => Ok(None),
             other => Err(unexpected(&other)),

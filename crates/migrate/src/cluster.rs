@@ -11,7 +11,7 @@ use quorate_model_redis::{DATABASES, VALUE_BYTES_MAX};
 
 use crate::failure::{Cause, Failure};
 use crate::item::parse;
-use crate::link::{Link, Trouble, field};
+use crate::link::{Link, LinkError, field};
 
 /// How a cluster is reached.
 pub struct Nodes {
@@ -89,21 +89,21 @@ impl Cluster {
         }
         let mut causes = Vec::new();
         for node in resolved_first(&nodes.addresses, nodes.timeout) {
-            let node = node.map_err(|error| Trouble::Passing(error.to_string()));
+            let node = node.map_err(|error| LinkError::Transient(error.to_string()));
             match node.and_then(|node| cluster.open(node)) {
                 Ok((link, shape)) => {
                     (cluster.link, cluster.shape) = (Some(link), shape);
                     cluster.retry(has_databases)?;
                     return Ok(cluster);
                 }
-                Err(trouble) => causes.push(Failure::from(trouble).message),
+                Err(error) => causes.push(Failure::from(error).message),
             }
         }
         Err(Failure::new(causes.join("; ")).because(Cause::Connection))
     }
 
     /// Connects to one of the nodes, and makes it the first.
-    fn open(&mut self, node: &str) -> Result<(Link, Shape), Trouble> {
+    fn open(&mut self, node: &str) -> Result<(Link, Shape), LinkError> {
         let position = self.nodes.iter().position(|known| known == node);
         self.nodes.rotate_left(position.unwrap_or(0));
         let mut link = Link::open(&self.common.at(node), self.timeout)?;
@@ -117,8 +117,8 @@ impl Cluster {
         // The remaining information is optional, because the user may lack permission for it.
         match link.info("INFO quorate") {
             Ok(info) => shape.id = field(&info, "cluster_id"),
-            Err(Trouble::Lasting(_)) => {}
-            Err(passing) => return Err(passing),
+            Err(LinkError::Permanent(_)) => {}
+            Err(transient) => return Err(transient),
         }
         if let Reply::Array(pair) = link.ask(&[b"CONFIG", b"GET", b"proto-max-bulk-len"])?
             && let [_, Reply::Bulk(bytes)] = &pair[..]
@@ -138,14 +138,14 @@ impl Cluster {
     /// Runs `work`, and retries it through the next node after each transient error, until `patience` runs out.
     pub(crate) fn retry<T>(
         &mut self,
-        mut work: impl FnMut(&mut Link) -> Result<T, Trouble>,
+        mut work: impl FnMut(&mut Link) -> Result<T, LinkError>,
     ) -> Result<T, Failure> {
         let (mut since, mut pause) = (None, Duration::from_millis(20));
         loop {
             let why = match self.link().and_then(&mut work) {
                 Ok(done) => return Ok(done),
-                Err(Trouble::Lasting(failure)) => return Err(failure),
-                Err(Trouble::Passing(why)) => why,
+                Err(LinkError::Permanent(failure)) => return Err(failure),
+                Err(LinkError::Transient(why)) => why,
             };
             if since.get_or_insert_with(Instant::now).elapsed() >= self.patience {
                 let seconds = self.patience.as_secs();
@@ -158,7 +158,7 @@ impl Cluster {
         }
     }
 
-    fn link(&mut self) -> Result<&mut Link, Trouble> {
+    fn link(&mut self) -> Result<&mut Link, LinkError> {
         if let Some(link) = self.link.take() {
             return Ok(self.link.insert(link));
         }
@@ -166,11 +166,11 @@ impl Cluster {
         let node = resolved.unwrap_or(&self.nodes[0]).to_owned();
         // Treat any failure to connect as transient, since the next node may work.
         let opened = self.open(&node);
-        let (link, shape) = opened.map_err(|trouble| Trouble::Passing(Failure::from(trouble).message))?;
+        let (link, shape) = opened.map_err(|error| LinkError::Transient(Failure::from(error).message))?;
         if (&shape.id, shape.spread) != (&self.shape.id, self.shape.spread) {
             let addr = &link.addr;
-            return Err(Trouble::Passing(format!(
-                "{addr} is of another cluster, or in another mode"
+            return Err(LinkError::Transient(format!(
+                "{addr} belongs to another cluster, or is in another mode"
             )));
         }
         Ok(self.link.insert(link))
@@ -179,18 +179,18 @@ impl Cluster {
 
 /// Returns a transient error until the cluster supports databases and data types. A new cluster does so shortly after
 /// it starts serving, and an old one once all nodes are upgraded.
-fn has_databases(link: &mut Link) -> Result<(), Trouble> {
+fn has_databases(link: &mut Link) -> Result<(), LinkError> {
     match link.ask(&[b"SELECT", b"1"])? {
-        Reply::Error(why) if why.starts_with("ERR DB index") => Err(Trouble::Passing(
+        Reply::Error(why) if why.starts_with("ERR DB index") => Err(LinkError::Transient(
             "the cluster has no data types and databases until all nodes are newer than version 0.1"
                 .to_owned(),
         )),
-        Reply::Error(why) if why.starts_with("LOADING") => Err(Trouble::Passing(why)),
+        Reply::Error(why) if why.starts_with("LOADING") => Err(LinkError::Transient(why)),
         _ => Ok(()),
     }
 }
 
-pub(crate) fn has_field_deadlines(link: &mut Link) -> Result<bool, Trouble> {
+pub(crate) fn has_field_deadlines(link: &mut Link) -> Result<bool, LinkError> {
     Ok(match link.ask(&[b"HTTL", b"", b"FIELDS", b"1", b""])? {
         Reply::Error(why) => !why.starts_with("ERR unknown command") && !why.contains("needs version"),
         _ => true,

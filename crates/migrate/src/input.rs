@@ -77,7 +77,7 @@ impl<R: Read> Input<R> {
         (line.len() <= bytes_max && self.failure().is_none()).then_some(line)
     }
 
-    /// Consumes the line break behind a string of RESP.
+    /// Consumes the line break after a string of RESP.
     pub(crate) fn line_break(&mut self) -> Option<()> {
         (self.byte()? == b'\r' && self.byte()? == b'\n').then_some(())
     }

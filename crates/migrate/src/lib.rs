@@ -33,11 +33,11 @@ mod libraries;
 mod link;
 mod observer;
 mod pace;
+mod placeholders;
 mod plan;
 mod read;
 mod redis;
 mod restore;
-mod stand_ins;
 mod stream;
 mod tally;
 

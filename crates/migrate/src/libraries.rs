@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_client::resp::Reply;
 use quorate_model_redis::commands::dump::libraries;
 
-use crate::link::{Link, Trouble};
+use crate::link::{Link, LinkError};
 
 /// The code of each library, by its name.
 #[derive(Default)]
@@ -14,14 +14,14 @@ pub(crate) struct Libraries(pub(crate) BTreeMap<String, Bytes>);
 
 impl Libraries {
     /// Fetches a server's libraries. The inner error is the server's refusal.
-    pub(crate) fn ask(link: &mut Link) -> Result<Result<Self, String>, Trouble> {
+    pub(crate) fn ask(link: &mut Link) -> Result<Result<Self, String>, LinkError> {
         let mut all = Self::default();
         match link.ask(&[b"FUNCTION", b"DUMP"])? {
             Reply::Bulk(dump) => all
                 .restore(&dump.into())
                 .map(|()| Ok(all))
                 .ok_or_else(|| link.unreadable()),
-            Reply::Error(why) if !Trouble::is_passing(&why) => Ok(Err(why)),
+            Reply::Error(why) if !LinkError::is_transient(&why) => Ok(Err(why)),
             other => Err(link.unexpected("FUNCTION DUMP", &other)),
         }
     }

@@ -22,19 +22,19 @@ const DEPTH_MAX: usize = 16;
 
 /// Why a request failed, and whether to retry it.
 #[derive(Debug)]
-pub(crate) enum Trouble {
+pub(crate) enum LinkError {
     /// A retry, perhaps on another connection, may succeed.
-    Passing(String),
-    Lasting(Failure),
+    Transient(String),
+    Permanent(Failure),
 }
 
-impl Trouble {
-    pub(crate) fn lasting(message: String) -> Self {
-        Self::Lasting(Failure::new(message))
+impl LinkError {
+    pub(crate) fn permanent(message: String) -> Self {
+        Self::Permanent(Failure::new(message))
     }
 
     /// Whether an error reply says that the server cannot answer now.
-    pub(crate) fn is_passing(error: &str) -> bool {
+    pub(crate) fn is_transient(error: &str) -> bool {
         let signs = [
             "NOTAPPLIED",
             "UNKNOWN",
@@ -47,17 +47,17 @@ impl Trouble {
     }
 }
 
-impl From<Failure> for Trouble {
+impl From<Failure> for LinkError {
     fn from(failure: Failure) -> Self {
-        Self::Lasting(failure)
+        Self::Permanent(failure)
     }
 }
 
-impl From<Trouble> for Failure {
-    fn from(trouble: Trouble) -> Self {
-        match trouble {
-            Trouble::Passing(message) => Failure::new(message),
-            Trouble::Lasting(failure) => failure,
+impl From<LinkError> for Failure {
+    fn from(error: LinkError) -> Self {
+        match error {
+            LinkError::Transient(message) => Failure::new(message),
+            LinkError::Permanent(failure) => failure,
         }
     }
 }
@@ -86,7 +86,7 @@ pub(crate) struct Link {
 
 impl Link {
     /// Connects and logs in. `timeout` is how long the server may be silent.
-    pub(crate) fn open(endpoint: &Endpoint, timeout: Duration) -> Result<Self, Trouble> {
+    pub(crate) fn open(endpoint: &Endpoint, timeout: Duration) -> Result<Self, LinkError> {
         Self::open_as(endpoint, None, timeout)
     }
 
@@ -96,24 +96,24 @@ impl Link {
         endpoint: &Endpoint,
         certified: Option<&str>,
         timeout: Duration,
-    ) -> Result<Self, Trouble> {
+    ) -> Result<Self, LinkError> {
         let mut bare = endpoint.clone();
         let other = certified.and_then(|addr| Some((addr, bare.credentials.tls.take()?)));
         bare.database = 0;
         let login = bare.credentials.login.take();
         let client =
-            plain::Client::open(&bare, timeout).map_err(|error| Trouble::Passing(error.to_string()))?;
+            plain::Client::open(&bare, timeout).map_err(|error| LinkError::Transient(error.to_string()))?;
         let (stream, mut tls) = client.into_socket();
         if let Some((addr, files)) = other {
             let begin = || {
                 ClientConnection::new(files.load()?, quorate_tls::server_name(addr)?)
                     .map_err(io::Error::other)
             };
-            tls = Some(begin().map_err(|error| Trouble::lasting(error.to_string()))?);
+            tls = Some(begin().map_err(|error| LinkError::permanent(error.to_string()))?);
         }
         let tcp = stream
             .try_clone()
-            .map_err(|error| Trouble::Passing(error.to_string()))?;
+            .map_err(|error| LinkError::Transient(error.to_string()))?;
         let socket: Box<dyn Socket> = match tls {
             Some(tls) => Box::new(StreamOwned::new(tls, stream)),
             None => Box::new(stream),
@@ -140,7 +140,7 @@ impl Link {
         Ok(link)
     }
 
-    pub(crate) fn set_timeout(&self, timeout: Duration) -> Result<(), Trouble> {
+    pub(crate) fn set_timeout(&self, timeout: Duration) -> Result<(), LinkError> {
         let set = self.tcp.set_read_timeout(Some(timeout));
         set.and_then(|()| self.tcp.set_write_timeout(Some(timeout)))
             .map_err(|error| self.broken(&error))
@@ -152,13 +152,13 @@ impl Link {
     }
 
     /// Sends a command when no reply is outstanding, and returns its reply.
-    pub(crate) fn ask(&mut self, words: &[&[u8]]) -> Result<Reply, Trouble> {
+    pub(crate) fn ask(&mut self, words: &[&[u8]]) -> Result<Reply, LinkError> {
         self.push(words);
         self.reply()
     }
 
     /// Sends a command given as space-separated words, and turns an error reply into an error.
-    pub(crate) fn expect(&mut self, line: &str) -> Result<Reply, Trouble> {
+    pub(crate) fn expect(&mut self, line: &str) -> Result<Reply, LinkError> {
         match self.ask(&Vec::from_iter(line.split(' ').map(str::as_bytes)))? {
             error @ Reply::Error(_) => Err(self.unexpected(line, &error)),
             reply => Ok(reply),
@@ -166,7 +166,7 @@ impl Link {
     }
 
     /// Sends an INFO command, and returns its fields.
-    pub(crate) fn info(&mut self, line: &str) -> Result<Vec<(String, String)>, Trouble> {
+    pub(crate) fn info(&mut self, line: &str) -> Result<Vec<(String, String)>, LinkError> {
         let text = match self.expect(line)? {
             Reply::Bulk(text) => text,
             other => return Err(self.unexpected(line, &other)),
@@ -177,7 +177,7 @@ impl Link {
     }
 
     /// A page of keys, and the next cursor unless it is the last page.
-    pub(crate) fn scan(&mut self, cursor: &str) -> Result<(Option<String>, Vec<Vec<u8>>), Trouble> {
+    pub(crate) fn scan(&mut self, cursor: &str) -> Result<(Option<String>, Vec<Vec<u8>>), LinkError> {
         let mut reply = self.ask(&[b"SCAN", cursor.as_bytes(), b"COUNT", b"1000"])?;
         if let Reply::Array(parts) = &mut reply
             && let [Reply::Bulk(next), Reply::Array(keys)] = &mut parts[..]
@@ -194,12 +194,12 @@ impl Link {
     }
 
     /// Fails if the selected database has a key. `database` is its number, for the message.
-    pub(crate) fn check_empty(&mut self, database: u64) -> Result<(), Trouble> {
+    pub(crate) fn check_empty(&mut self, database: u64) -> Result<(), LinkError> {
         let mut cursor = Some("0".to_owned());
         while let Some(at) = cursor {
             let (next, keys) = self.scan(&at)?;
             if !keys.is_empty() {
-                return Err(Trouble::Lasting(Failure::usage(format!(
+                return Err(LinkError::Permanent(Failure::usage(format!(
                     "database {database} of {} has keys; say what happens to those that come again: --existing keep, \
                      or --existing replace",
                     self.addr
@@ -210,7 +210,7 @@ impl Link {
         Ok(())
     }
 
-    pub(crate) fn head(&mut self) -> Result<Head, Trouble> {
+    pub(crate) fn head(&mut self) -> Result<Head, LinkError> {
         if !self.out.is_empty() {
             let socket = self.reader.from.get_mut();
             let sent = socket.write_all(&self.out).and_then(|()| socket.flush());
@@ -229,12 +229,12 @@ impl Link {
         head().ok_or_else(|| self.unreadable())
     }
 
-    pub(crate) fn reply(&mut self) -> Result<Reply, Trouble> {
+    pub(crate) fn reply(&mut self) -> Result<Reply, LinkError> {
         let head = self.head()?;
         self.rest(head, DEPTH_MAX)
     }
 
-    fn rest(&mut self, head: Head, depth: usize) -> Result<Reply, Trouble> {
+    fn rest(&mut self, head: Head, depth: usize) -> Result<Reply, LinkError> {
         Ok(match head {
             Head::Whole(reply) => reply,
             Head::Bulk(length) => Reply::Bulk(self.body(length)?.into()),
@@ -247,14 +247,14 @@ impl Link {
     }
 
     /// Reads the bytes that follow a [`Head::Bulk`].
-    pub(crate) fn body(&mut self, length: u64) -> Result<Bytes, Trouble> {
+    pub(crate) fn body(&mut self, length: u64) -> Result<Bytes, LinkError> {
         let body = self.reader.from.take_long(length);
         let body = body.filter(|_| self.reader.from.line_break().is_some());
         body.ok_or_else(|| self.unreadable())
     }
 
     /// A reply that must be a string.
-    pub(crate) fn string(&mut self) -> Result<Bytes, Trouble> {
+    pub(crate) fn string(&mut self) -> Result<Bytes, LinkError> {
         match self.head()? {
             Head::Bulk(length) => self.body(length),
             _ => Err(self.unreadable()),
@@ -262,16 +262,16 @@ impl Link {
     }
 
     /// Says why a reply could not be read.
-    pub(crate) fn unreadable(&self) -> Trouble {
+    pub(crate) fn unreadable(&self) -> LinkError {
         match &self.reader.from.stopped {
             Some(error) => self.broken(error),
-            None => Trouble::lasting(format!("{} has sent an answer that cannot be read", self.addr)),
+            None => LinkError::permanent(format!("{} has sent an answer that cannot be read", self.addr)),
         }
     }
 
-    fn broken(&self, error: &io::Error) -> Trouble {
+    fn broken(&self, error: &io::Error) -> LinkError {
         let addr = &self.addr;
-        Trouble::Passing(match error.kind() {
+        LinkError::Transient(match error.kind() {
             ErrorKind::WouldBlock | ErrorKind::TimedOut => format!("{addr} did not answer in time"),
             ErrorKind::UnexpectedEof => format!("{addr} closed the connection"),
             _ => format!("the connection to {addr} broke: {error}"),
@@ -279,12 +279,12 @@ impl Link {
     }
 
     /// Converts an error reply, or a reply of the wrong type, into an error.
-    pub(crate) fn unexpected(&self, command: &str, reply: &Reply) -> Trouble {
+    pub(crate) fn unexpected(&self, command: &str, reply: &Reply) -> LinkError {
         let said = |what: &str| format!("{} answers {command} with: {what}", self.addr);
         match reply {
-            Reply::Error(why) if Trouble::is_passing(why) => Trouble::Passing(said(why)),
-            Reply::Error(why) => Trouble::lasting(said(why)),
-            _ => Trouble::lasting(said("a reply of an unknown form")),
+            Reply::Error(why) if LinkError::is_transient(why) => LinkError::Transient(said(why)),
+            Reply::Error(why) => LinkError::permanent(said(why)),
+            _ => LinkError::permanent(said("a reply of an unknown form")),
         }
     }
 }

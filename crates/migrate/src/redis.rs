@@ -8,7 +8,7 @@ use quorate_model_redis::DATABASES;
 use quorate_tls::rustls::pki_types::ServerName;
 
 use crate::failure::Failure;
-use crate::link::{Link, Trouble, databases, field};
+use crate::link::{Link, LinkError, databases, field};
 
 /// How long a Redis may be silent. It dumps a large collection in one step.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -92,7 +92,7 @@ impl Server {
     }
 
     /// Sends nothing if the database is selected already, since some services have no SELECT.
-    pub(crate) fn select(&mut self, database: u64) -> Result<(), Trouble> {
+    pub(crate) fn select(&mut self, database: u64) -> Result<(), LinkError> {
         if self.selected != database {
             self.link.expect(&format!("SELECT {database}"))?;
             self.selected = database;
@@ -101,7 +101,7 @@ impl Server {
     }
 
     /// The databases that may have keys, or `only` this one. A proxy's INFO may list none although they have some.
-    pub(crate) fn databases(&mut self, only: Option<u64>) -> Result<Vec<u64>, Trouble> {
+    pub(crate) fn databases(&mut self, only: Option<u64>) -> Result<Vec<u64>, LinkError> {
         let mut all = vec![only.unwrap_or(0)];
         if only.is_some() {
             return Ok(all);

@@ -25,9 +25,9 @@ use crate::import::once::{self, Sessions};
 use crate::item::{Item, Key, Part, has_passed};
 use crate::observer::{Observer, Progress};
 use crate::pace::Pace;
+use crate::placeholders::Placeholders;
 use crate::plan::{Choices, Planner, Purpose, UNFINISHED, Write};
 use crate::read::Records;
-use crate::stand_ins::StandIns;
 use crate::tally::{Outcome, Tally, Type};
 
 /// How long an unfinished collection outlives its last part, in seconds.
@@ -164,10 +164,12 @@ impl Restore<'_> {
         with_parts
             .iter()
             .try_for_each(|database| writer.remove_unfinished(*database))?;
-        let (shape, mut stand_ins) = (writer.cluster.shape.clone(), StandIns::default());
+        let (shape, mut placeholders) = (writer.cluster.shape.clone(), Placeholders::default());
         let expired = self.each_item(&shape, pages, |item| {
-            stand_ins.push(item)?.map_or(Ok(()), |item| writer.take(item))?;
-            while let Some(item) = stand_ins.pop()? {
+            placeholders
+                .push(item)?
+                .map_or(Ok(()), |item| writer.take(item))?;
+            while let Some(item) = placeholders.pop()? {
                 writer.take(item)?;
             }
             Ok(())

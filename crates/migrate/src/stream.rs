@@ -88,7 +88,7 @@ impl Piece {
     }
 
     /// Whether the piece fits into a part that already has `bytes` bytes. Any piece fits into an empty part.
-    pub(crate) fn fits_behind(&self, bytes: usize) -> bool {
+    pub(crate) fn fits_after(&self, bytes: usize) -> bool {
         bytes == 0 || bytes + self.bytes() <= PART_BYTES
     }
 

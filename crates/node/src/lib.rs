@@ -122,7 +122,7 @@
 //! - **Snapshots with the wrong index.** If another thread serializes the state, give [`Handle::snapshot`] the index of
 //!   the last command that is in the bytes, not the newest one.
 //! - **Copying a data directory,** or restoring an old one. The member then forgets votes and entries that it has
-//!   acknowledged. Peers refuse a second member with the same id only if its incarnation differs.
+//!   acknowledged. Peers cannot always detect a second member with the same id.
 //! - **An even number of voters.** Four survive one failure, like three.
 //!
 //! # Internals

@@ -16,7 +16,7 @@ pub(crate) struct Numbers {
     /// The indexes of the entries after the snapshot that are not commands.
     others: VecDeque<Index>,
     /// Commands that were proposed but are not in the log yet, with the numbers that callers got.
-    promised: Vec<(Index, Term, u64)>,
+    reserved: Vec<(Index, Term, u64)>,
 }
 
 fn is_command(entry: &Entry) -> bool {
@@ -30,7 +30,7 @@ impl Numbers {
             snapshot: (index, commands),
             last: index,
             others: VecDeque::new(),
-            promised: Vec::new(),
+            reserved: Vec::new(),
         }
     }
 
@@ -58,9 +58,9 @@ impl Numbers {
     }
 
     /// Returns the number of a command that was just proposed.
-    pub(crate) fn promise(&mut self, term: Term, index: Index) -> u64 {
-        let number = self.through(self.last) + self.promised.len() as u64 + 1;
-        self.promised.push((index, term, number));
+    pub(crate) fn reserve(&mut self, term: Term, index: Index) -> u64 {
+        let number = self.through(self.last) + self.reserved.len() as u64 + 1;
+        self.reserved.push((index, term, number));
         number
     }
 
@@ -74,7 +74,7 @@ impl Numbers {
             self.others.extend(others.map(|entry| entry.index));
             self.last = last.index;
         }
-        for (index, term, number) in std::mem::take(&mut self.promised) {
+        for (index, term, number) in std::mem::take(&mut self.reserved) {
             let is_there = |entry: &Entry| (entry.index, entry.term) == (index, term);
             let at = entries.partition_point(|entry| entry.index < index);
             assert!(
@@ -127,8 +127,8 @@ mod tests {
         let mut numbers = numbers();
         numbers.append(&entries(14, [&b"x"[..]]));
         assert_eq!(numbers.through(Index(14)), 12);
-        assert_eq!(numbers.promise(Term(2), Index(15)), 13);
-        assert_eq!(numbers.promise(Term(2), Index(16)), 14);
+        assert_eq!(numbers.reserve(Term(2), Index(15)), 13);
+        assert_eq!(numbers.reserve(Term(2), Index(16)), 14);
         numbers.append(&entries(15, [&b"y"[..], b"z"]));
     }
 

@@ -1,6 +1,7 @@
-//! mimalloc, with its short path for ordinary blocks.
+//! The global allocator: mimalloc, with a fast path for ordinary alignments.
 //!
-//! Its crate always asks for an aligned block, which takes about 40 instructions more, fourteen times in a SET.
+//! The `mimalloc` crate always calls the aligned allocation function. That costs about 40 more instructions per
+//! allocation, and a SET makes fourteen.
 
 #![allow(unsafe_code, reason = "an allocator cannot be written without")]
 

@@ -1,4 +1,4 @@
-//! `check`: judges whether histories are linearizable.
+//! `check`: checks whether recorded histories are linearizable.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

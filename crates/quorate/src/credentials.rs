@@ -1,4 +1,4 @@
-//! How commands log in and encrypt, and keeping secrets out of the list of processes.
+//! The flags for logging in and for TLS. Also hides secrets in the command line from process listings.
 
 use std::fs;
 use std::os::unix::ffi::OsStringExt as _;
@@ -10,7 +10,7 @@ use quorate_client::{Credentials, Endpoint, Login, Tls};
 
 use crate::cli::Failure;
 
-/// What a locked cluster asks for.
+/// The credentials for a cluster that requires a login or TLS.
 #[derive(Args, Clone, Debug, Default)]
 pub struct CredentialArgs {
     /// Log in as this user [default: default]
@@ -61,7 +61,7 @@ pub struct CredentialArgs {
 }
 
 impl CredentialArgs {
-    /// What the variables alone say.
+    /// The credentials from environment variables alone.
     pub(crate) fn of_environment() -> Option<Self> {
         let matches = Self::augment_args(clap::Command::new(""))
             .try_get_matches_from([""])
@@ -69,7 +69,7 @@ impl CredentialArgs {
         clap::FromArgMatches::from_arg_matches(&matches).ok()
     }
 
-    /// The addresses of these nodes, and how to speak to them.
+    /// Parses `nodes` into addresses, and an endpoint with the login, TLS and database for all of them.
     pub(crate) fn with(&self, nodes: &[String], database: u8) -> Result<(Vec<String>, Endpoint), Failure> {
         let usage = |error: std::io::Error| Failure::usage(error.to_string());
         let password = match &self.password_file {
@@ -93,7 +93,7 @@ impl CredentialArgs {
     }
 }
 
-/// Adds the flag that helps to an error of a connection.
+/// Appends advice on the relevant flag to a connection error.
 pub(crate) fn with_advice(error: &str) -> String {
     let advice = [
         (
@@ -133,7 +133,7 @@ pub(crate) fn hide_arguments() -> Option<()> {
     memory.write_all_at(&line, address).ok()
 }
 
-/// `line` has a zero byte behind each argument.
+/// Overwrites the secrets in `line`, which holds zero-terminated arguments.
 fn hide(line: &mut [u8]) {
     let mut is_secret = false;
     for argument in line.split_mut(|byte| *byte == 0) {

@@ -93,7 +93,7 @@ enum Command {
         /// Show only the store with this id or address, with all fields
         store: Option<StoreName>,
     },
-    /// List the databases: where they lie, their keys, and the number by which clients select them
+    /// List the databases: their shards, their keys, and the number by which clients select them
     #[command(
         after_help = "Counts of many keys are estimates, as in INFO. To give clients a colocated database 0, run all nodes \
                       with `--redis-mode single`."
@@ -184,7 +184,7 @@ pub fn run(args: CtlArgs) -> Result<(), Failure> {
         _ => Format::Short,
     };
     dispatch(&args.target, args.command, format).map_err(|mut failure| {
-        failure.message = in_own_words(&failure.message);
+        failure.message = reword_for_cli(&failure.message);
         failure
     })
 }
@@ -201,7 +201,7 @@ fn dispatch(target: &Target, command: Command, format: Format) -> Result<(), Fai
         Command::Database {
             database: Some(database),
             own_shard: true,
-        } => database::set_apart(target, database, format),
+        } => database::give_own_shard(target, database, format),
         Command::Database { database, .. } => database::run(target, database, format),
         Command::Atomic { state } => atomic::run(target, state.as_deref(), json),
         Command::Hotkeys => surveys::hot_keys(target, format),
@@ -223,8 +223,8 @@ fn dispatch(target: &Target, command: Command, format: Format) -> Result<(), Fai
     }
 }
 
-/// A refusal without the codes and commands of Redis's protocol, for which the server has written it.
-fn in_own_words(message: &str) -> String {
+/// Rewrites an error that the server worded for Redis clients: drops its code, and names `ctl` commands instead.
+fn reword_for_cli(message: &str) -> String {
     let mut text = match message.split_once(' ') {
         Some(("ERR", rest)) => rest.to_owned(),
         Some(("BUSY", rest)) => format!("busy: {rest}"),

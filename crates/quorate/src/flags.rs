@@ -1,7 +1,8 @@
-//! Lets the flags that many commands share stand anywhere on the line.
+//! Allows the flags that many commands share to appear anywhere on the command line.
 //!
-//! clap's global flags would be offered by every command, also by `serve` and `sim`, which have no use for them. So each
-//! command declares what it takes, and shared flags that stand before its name are moved behind it.
+//! clap's global flags would be offered by every command, including `serve` and `sim`, which have no use for them. So
+//! each command declares the flags that it takes, and shared flags that precede its name are moved after it before
+//! parsing.
 
 use std::ffi::OsString;
 
@@ -21,7 +22,7 @@ pub(crate) fn shared() -> Vec<Arg> {
 
 /// Parses the words of the command line. Ends the process if they are invalid or ask for help.
 pub(crate) fn parse(definition: &mut Command, words: Vec<OsString>) -> ArgMatches {
-    let words = behind_the_command(definition, words);
+    let words = after_the_command(definition, words);
     let has_host = words.windows(2).any(|pair| {
         let is_command = definition.find_subcommand(&pair[1]).is_some();
         pair[0] == "-h" && !is_command && !pair[1].as_encoded_bytes().starts_with(b"-")
@@ -40,8 +41,8 @@ pub(crate) fn parse(definition: &mut Command, words: Vec<OsString>) -> ArgMatche
         })
 }
 
-/// Moves the shared flags that stand before or between the names of commands behind the last name.
-fn behind_the_command(definition: &Command, words: Vec<OsString>) -> Vec<OsString> {
+/// Moves the shared flags that appear before or between subcommand names to after the last name.
+fn after_the_command(definition: &Command, words: Vec<OsString>) -> Vec<OsString> {
     let shared = shared();
     let mut words = words.into_iter().peekable();
     let (mut names, mut flags) = (Vec::from_iter(words.next()), Vec::new());
@@ -89,7 +90,7 @@ mod tests {
 
     fn moved(line: &str) -> Vec<OsString> {
         let words = format!("quorate {line}");
-        behind_the_command(&definition(), words.split(' ').map(OsString::from).collect())
+        after_the_command(&definition(), words.split(' ').map(OsString::from).collect())
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! Commands through the client library: how they connect, and what their failures mean. `read` and `write` have the
-//! commands on keys.
+//! The common part of the commands that use the client library: connecting, and mapping errors to messages and exit
+//! codes. The commands on keys are in `read`, `write` and `raw`.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -198,7 +198,9 @@ impl From<Error> for Failure {
                         &format!("; `quorate settle {session} {seq} {key}` tells whether it ran");
                 }
             }
-            Error::NotApplied(reason) | Error::Unavailable(reason) => failure.message += way_out(reason),
+            Error::NotApplied(reason) | Error::Unavailable(reason) => {
+                failure.message += outage_advice(reason)
+            }
             _ => {}
         }
         failure
@@ -206,7 +208,7 @@ impl From<Error> for Failure {
 }
 
 /// Advice for the case that the cluster does not serve.
-fn way_out(reason: &Reason) -> &'static str {
+fn outage_advice(reason: &Reason) -> &'static str {
     match reason {
         Reason::Server(text) if text.contains(" no majority: ") => {
             "; start the other nodes, or see `quorate debug recover` if they are lost for good"
@@ -234,7 +236,7 @@ fn shell_word(word: &[u8]) -> String {
 }
 
 pub(crate) fn unexpected(reply: &Reply) -> Failure {
-    Failure::new(format!("the server's answer does not fit the command: {reply:?}"))
+    Failure::new(format!("unexpected reply from the server: {reply:?}"))
 }
 
 #[cfg(test)]

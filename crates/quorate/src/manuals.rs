@@ -62,7 +62,7 @@ fn write_pages(command: &Command, dir: &Path) -> io::Result<()> {
     shown.try_for_each(|command| write_pages(command, dir))
 }
 
-/// Gives the text behind the flags a usual heading, and keeps the columns of its tables.
+/// Renames the section after the flags to NOTES, and keeps indented tables from being reflowed.
 fn finished(page: &str) -> String {
     let mut out = String::new();
     for line in page.lines() {

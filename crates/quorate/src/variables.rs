@@ -29,7 +29,7 @@ impl fmt::Display for Unknown {
     }
 }
 
-/// Those of this process.
+/// The unknown `QUORATE_` variables in this process's environment.
 pub(crate) fn unknown() -> Vec<Unknown> {
     let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
     among(std::env::vars_os().map(|(name, value)| (text(name), text(value))))

@@ -34,9 +34,9 @@ pub struct Buffers {
 }
 
 /// The most vectors of each kind in the pool. One `Ready` of a leader with two followers uses five.
-const KEPT: usize = 16;
+const POOLED_MAX: usize = 16;
 /// Vectors with a larger capacity are freed, so that one burst does not pin its memory forever.
-const ROOM_MAX: usize = 4096;
+const CAPACITY_MAX: usize = 4096;
 
 impl Buffers {
     /// Creates an empty pool.
@@ -82,8 +82,8 @@ impl Buffers {
 
 #[inline]
 fn keep<T>(kept: &mut Vec<Vec<T>>, mut vector: Vec<T>) {
-    let room = vector.capacity();
-    if room > 0 && room <= ROOM_MAX && kept.len() < KEPT {
+    let capacity = vector.capacity();
+    if capacity > 0 && capacity <= CAPACITY_MAX && kept.len() < POOLED_MAX {
         vector.clear();
         kept.push(vector);
     }
@@ -96,18 +96,18 @@ mod tests {
     #[test]
     fn what_is_kept_is_empty_and_bounded() {
         let mut buffers = Buffers::new();
-        for room in [0, 8, ROOM_MAX + 1] {
-            buffers.reuse_messages(Vec::with_capacity(room));
+        for capacity in [0, 8, CAPACITY_MAX + 1] {
+            buffers.reuse_messages(Vec::with_capacity(capacity));
         }
         assert_eq!(
             buffers.messages.len(),
             1,
             "neither what has no room nor what has too much"
         );
-        for _ in 0..2 * KEPT {
+        for _ in 0..2 * POOLED_MAX {
             buffers.reuse_entries(Vec::with_capacity(1));
         }
-        assert_eq!(buffers.entries.len(), KEPT);
+        assert_eq!(buffers.entries.len(), POOLED_MAX);
         let entries = buffers.entries();
         assert!(entries.is_empty() && entries.capacity() > 0);
     }

@@ -54,7 +54,7 @@ impl<S: Storage> Raft<S> {
         self.pending_conf_index = Index(0);
         self.uncommitted_bytes = 0;
         self.read_only.clear();
-        self.owes = false;
+        self.has_pending_appends = false;
     }
 
     pub(crate) fn become_follower(&mut self, term: Term, leader: Option<ReplicaId>) {

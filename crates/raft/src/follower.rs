@@ -51,17 +51,17 @@ impl<S: Storage> Raft<S> {
                 commit,
                 entries,
             } => {
-                self.hear(from);
+                self.heard_from_leader(from);
                 self.take_append(from, prev_index, prev_term, commit, entries)
             }
             MessageBody::Heartbeat { commit, context } => {
-                self.hear(from);
+                self.heard_from_leader(from);
                 self.log.commit_to(commit)?;
                 self.send(from, MessageBody::HeartbeatResponse { context });
                 Ok(())
             }
             MessageBody::Snapshot(snapshot) => {
-                self.hear(from);
+                self.heard_from_leader(from);
                 self.take_snapshot(from, snapshot)
             }
             MessageBody::Propose { payloads } => match self.leader {
@@ -106,7 +106,7 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    fn hear(&mut self, leader: ReplicaId) {
+    fn heard_from_leader(&mut self, leader: ReplicaId) {
         self.election_elapsed = 0;
         self.leaderless_ticks = 0;
         if self.leader.is_none() && self.config.priority > 0 {

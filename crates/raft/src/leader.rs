@@ -159,7 +159,7 @@ impl<S: Storage> Raft<S> {
         }
         if !own {
             if self.config.gather_appends {
-                self.owe_news(at);
+                self.queue_new_entries(at);
             } else {
                 // The in-flight window may have space for several messages now.
                 while self.maybe_send_append(at, false, &mut Buffers::default())? {}
@@ -171,12 +171,12 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    fn owe_news(&mut self, at: usize) {
+    fn queue_new_entries(&mut self, at: usize) {
         let last = self.log.last_index();
         let progress = self.tracker.progress.at_mut(at);
         if progress.next <= last {
-            progress.owe(crate::progress::Owed::News);
-            self.owes = true;
+            progress.queue_append(crate::progress::PendingAppend::IfNeeded);
+            self.has_pending_appends = true;
         }
     }
 

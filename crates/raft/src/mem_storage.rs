@@ -79,7 +79,7 @@ impl MemStorage {
     /// # Errors
     /// [`StorageError::Unavailable`] when there is a gap before the first of `entries`. Nothing is changed.
     pub fn append(&mut self, entries: &[Entry]) -> Result<(), StorageError> {
-        let skip = self.make_room(entries)?;
+        let skip = self.truncate_for(entries)?;
         self.entries.extend_from_slice(&entries[skip..]);
         Ok(())
     }
@@ -89,14 +89,14 @@ impl MemStorage {
     /// # Errors
     /// As [`MemStorage::append`]; then neither log nor vector is changed.
     pub fn append_from(&mut self, entries: &mut Vec<Entry>) -> Result<(), StorageError> {
-        let skip = self.make_room(entries)?;
+        let skip = self.truncate_for(entries)?;
         entries.drain(..skip);
         self.entries.append(entries);
         Ok(())
     }
 
     /// Truncates the log where `entries` begin. Returns how many of them are already compacted and must be skipped.
-    fn make_room(&mut self, entries: &[Entry]) -> Result<usize, StorageError> {
+    fn truncate_for(&mut self, entries: &[Entry]) -> Result<usize, StorageError> {
         let offset = self.offset();
         let skip = entries.iter().take_while(|entry| entry.index <= offset).count();
         let fresh = &entries[skip..];

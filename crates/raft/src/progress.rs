@@ -5,13 +5,13 @@ use crate::{Index, ProgressState};
 
 /// The append that the leader must send to a follower when the next Ready is taken (`Config::gather_appends`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub(crate) enum Owed {
+pub(crate) enum PendingAppend {
     #[default]
     Nothing,
     /// Send an append only if there are new entries or a higher commit index.
-    News,
-    /// An append, even an empty one.
-    Append,
+    IfNeeded,
+    /// Send an append, even an empty one.
+    Always,
 }
 
 /// Replication state of one member. Invariant: `matched < next`.
@@ -40,16 +40,16 @@ pub struct Progress {
     pub inflights: Inflights,
     /// Whether the member is a learner, which receives entries but does not vote.
     pub is_learner: bool,
-    pub(crate) owed: Owed,
+    pub(crate) pending_append: PendingAppend,
     /// How many more heartbeat responses may arrive before a large probe is considered lost.
-    travels: u32,
+    probe_grace: u32,
 }
 
 /// A probe is considered lost once a heartbeat response arrives. A large probe is allowed one more response per this
 /// many bytes, up to a limit. Otherwise it would be resent while still in transit, and its copies would fill the
 /// connection.
 const BYTES_PER_HEARTBEAT: u64 = 16 << 10;
-const TRAVELS_MAX: u32 = 50;
+const PROBE_GRACE_MAX: u32 = 50;
 
 impl Progress {
     pub(crate) fn new(matched: Index, next: Index, inflights: Inflights, is_learner: bool) -> Self {
@@ -63,8 +63,8 @@ impl Progress {
             flow_paused: false,
             inflights,
             is_learner,
-            owed: Owed::Nothing,
-            travels: 0,
+            pending_append: PendingAppend::Nothing,
+            probe_grace: 0,
         }
     }
 
@@ -113,8 +113,8 @@ impl Progress {
             }
             ProgressState::Probe => {
                 self.flow_paused |= entries > 0;
-                let travels = u32::try_from(bytes / BYTES_PER_HEARTBEAT).unwrap_or(TRAVELS_MAX);
-                self.travels = travels.min(TRAVELS_MAX);
+                let probe_grace = u32::try_from(bytes / BYTES_PER_HEARTBEAT).unwrap_or(PROBE_GRACE_MAX);
+                self.probe_grace = probe_grace.min(PROBE_GRACE_MAX);
             }
             ProgressState::Snapshot => unreachable!("appends are not sent while a snapshot is pending"),
         }
@@ -123,8 +123,8 @@ impl Progress {
     /// The member has answered a heartbeat. Appends that it has not answered may be lost.
     pub(crate) fn heartbeat_answered(&mut self) {
         self.recent_active = true;
-        if self.state == ProgressState::Probe && self.flow_paused && self.travels > 0 {
-            self.travels -= 1;
+        if self.state == ProgressState::Probe && self.flow_paused && self.probe_grace > 0 {
+            self.probe_grace -= 1;
         } else {
             self.flow_paused = false;
         }
@@ -132,7 +132,7 @@ impl Progress {
 
     /// The connection broke, and appends in flight may be lost.
     pub(crate) fn connection_lost(&mut self) {
-        self.travels = 0;
+        self.probe_grace = 0;
         if self.state == ProgressState::Replicate {
             self.become_probe();
         }
@@ -190,8 +190,8 @@ impl Progress {
     }
 
     #[inline]
-    pub(crate) fn owe(&mut self, owed: Owed) {
-        self.owed = self.owed.max(owed);
+    pub(crate) fn queue_append(&mut self, pending_append: PendingAppend) {
+        self.pending_append = self.pending_append.max(pending_append);
     }
 }
 

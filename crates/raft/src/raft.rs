@@ -5,7 +5,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use crate::progress::Owed;
+use crate::progress::PendingAppend;
 use crate::raft_log::{RaftLog, payload_bytes};
 use crate::read_only::{ReadOnly, ReadRequest};
 use crate::rng::Rng;
@@ -46,7 +46,7 @@ pub(crate) struct Raft<S: Storage> {
     /// Reads that came before an entry of the term was committed.
     pub(crate) early_reads: Vec<ReadRequest>,
     /// Whether appends are waiting for the next Ready (`gather_appends`).
-    pub(crate) owes: bool,
+    pub(crate) has_pending_appends: bool,
 
     // Time, in ticks.
     pub(crate) election_elapsed: u32,
@@ -82,7 +82,7 @@ impl<S: Storage> Raft<S> {
             uncommitted_bytes: 0,
             read_only: ReadOnly::default(),
             early_reads: Vec::new(),
-            owes: false,
+            has_pending_appends: false,
             election_elapsed: 0,
             leaderless_ticks: 0,
             repeats_vote_requests: true,
@@ -157,7 +157,7 @@ impl<S: Storage> Raft<S> {
     pub(crate) fn send_in(&mut self, term: Term, to: ReplicaId, body: MessageBody) {
         // Responses that promise that something is stored are sent only once it is (Raft paper §5.1: respond after
         // persisting).
-        let vouches = matches!(
+        let needs_durability = matches!(
             body,
             MessageBody::AppendResponse { .. }
                 | MessageBody::VoteResponse { .. }
@@ -169,7 +169,7 @@ impl<S: Storage> Raft<S> {
             term,
             body,
         };
-        if vouches {
+        if needs_durability {
             self.after_append.push(message);
         } else {
             assert_ne!(
@@ -185,7 +185,7 @@ impl<S: Storage> Raft<S> {
     /// Sends `to` an append, even an empty one.
     pub(crate) fn send_append(&mut self, to: ReplicaId) -> Result<(), StorageError> {
         if self.config.gather_appends {
-            self.owe(to, Owed::Append);
+            self.queue_append(to, PendingAppend::Always);
             return Ok(());
         }
         if let Some(at) = self.tracker.progress.position(to) {
@@ -197,9 +197,9 @@ impl<S: Storage> Raft<S> {
     /// Sends every other member what it lacks.
     pub(crate) fn broadcast_append(&mut self) -> Result<(), StorageError> {
         if self.config.gather_appends {
-            self.owes = true;
+            self.has_pending_appends = true;
             for (_, progress) in self.tracker.progress.iter_mut() {
-                progress.owe(Owed::News);
+                progress.queue_append(PendingAppend::IfNeeded);
             }
             return Ok(());
         }
@@ -211,27 +211,28 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    fn owe(&mut self, to: ReplicaId, owed: Owed) {
+    fn queue_append(&mut self, to: ReplicaId, pending_append: PendingAppend) {
         if let Some(progress) = self.tracker.progress.get_mut(to) {
-            progress.owe(owed);
-            self.owes = true;
+            progress.queue_append(pending_append);
+            self.has_pending_appends = true;
         }
     }
 
     /// Sends the appends that were batched since the last Ready: one message per follower, or more if the size limit
     /// requires it.
-    pub(crate) fn send_owed(&mut self, buffers: &mut Buffers) -> Result<(), StorageError> {
-        if !core::mem::take(&mut self.owes) {
+    pub(crate) fn send_pending_appends(&mut self, buffers: &mut Buffers) -> Result<(), StorageError> {
+        if !core::mem::take(&mut self.has_pending_appends) {
             return Ok(());
         }
         for at in 0..self.tracker.progress.len() {
             let to = self.tracker.progress.id_at(at);
             let progress = self.tracker.progress.at_mut(at);
-            let owed = core::mem::take(&mut progress.owed);
-            if to == self.id || owed == Owed::Nothing || self.role != Role::Leader {
+            let pending_append = core::mem::take(&mut progress.pending_append);
+            if to == self.id || pending_append == PendingAppend::Nothing || self.role != Role::Leader {
                 continue;
             }
-            let even_empty = owed == Owed::Append || progress.can_bump_commit(self.log.commit);
+            let even_empty =
+                pending_append == PendingAppend::Always || progress.can_bump_commit(self.log.commit);
             self.maybe_send_append(at, even_empty, buffers)?;
             while self.maybe_send_append(at, false, buffers)? {}
         }
@@ -451,7 +452,7 @@ impl<S: Storage> Raft<S> {
                 let to = self.tracker.progress.id_at(at);
                 if to != self.id {
                     if self.config.gather_appends {
-                        self.owe(to, Owed::News);
+                        self.queue_append(to, PendingAppend::IfNeeded);
                     } else {
                         self.maybe_send_append(at, false, &mut Buffers::default())?;
                     }

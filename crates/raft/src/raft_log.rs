@@ -278,11 +278,11 @@ impl<S: Storage> RaftLog<S> {
         allow_unstable: bool,
         into: Vec<Entry>,
     ) -> Result<Vec<Entry>, StorageError> {
-        let room = self.applying_bytes_max.saturating_sub(self.applying_bytes);
+        let bytes_left = self.applying_bytes_max.saturating_sub(self.applying_bytes);
         self.slice_into(
             self.applying.next(),
             self.appliable(allow_unstable).next(),
-            room,
+            bytes_left,
             into,
         )
     }

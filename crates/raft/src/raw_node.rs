@@ -226,7 +226,7 @@ impl<S: Storage> RawNode<S> {
         let raft = &self.raft;
         !raft.messages.is_empty()
             || !raft.after_append.is_empty()
-            || raft.owes
+            || raft.has_pending_appends
             || !raft.read_states.is_empty()
             || raft.soft_state() != self.seen_soft_state
             || raft.hard_state() != self.seen_hard_state
@@ -265,7 +265,7 @@ impl<S: Storage> RawNode<S> {
             on_advance.own.is_empty() && on_advance.done.is_none() && on_advance.applied.is_none(),
             "a Ready was taken before the last one was reported done by advance()"
         );
-        self.raft.send_owed(buffers)?;
+        self.raft.send_pending_appends(buffers)?;
         let allow_unstable = self.allow_unstable();
         let raft = &mut self.raft;
         let mut ready = Ready {

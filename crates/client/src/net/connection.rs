@@ -202,14 +202,14 @@ impl Driver {
             if self.input.len() - self.filled < READ_BYTES / 4 {
                 self.input.resize(self.filled + READ_BYTES.max(self.filled), 0);
             }
-            let mut room = ReadBuf::new(&mut self.input[self.filled..]);
-            if self.stream.as_mut().poll_read(cx, &mut room)?.is_pending() {
+            let mut free = ReadBuf::new(&mut self.input[self.filled..]);
+            if self.stream.as_mut().poll_read(cx, &mut free)?.is_pending() {
                 return Ok(any);
             }
-            if room.filled().is_empty() {
+            if free.filled().is_empty() {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            self.filled += room.filled().len();
+            self.filled += free.filled().len();
             any = true;
             let last_read_us = self.begun.elapsed().as_micros() as u64;
             self.last_read_us.store(last_read_us, Ordering::Relaxed);
@@ -228,7 +228,7 @@ impl Driver {
             };
             at += bytes;
             match self.waiting.pop_front() {
-                None => return Err(wrong("an answer came that nobody asked for")),
+                None => return Err(wrong("the node sent a reply without a command")),
                 // An older node refuses `QUORATE MODE direct` this way. Commands in a transaction get this error only
                 // at EXEC.
                 Some(None) if matches!(&reply, Reply::Error(text) if text == "ERR syntax error") => {}

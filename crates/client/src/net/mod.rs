@@ -1,8 +1,8 @@
 //! The connection pool: one pipelined connection for each node and mode, shared by all commands. Blocking commands and
 //! subscriptions get dedicated connections.
 
-mod alone;
 mod connection;
+mod dedicated;
 mod listener;
 mod opening;
 

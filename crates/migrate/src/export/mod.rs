@@ -23,9 +23,9 @@ use crate::libraries::Libraries;
 use crate::link::{databases, field};
 use crate::observer::{Observer, Progress};
 use crate::pace::Pace;
+use crate::placeholders::Placeholders;
 use crate::plan::{self, Choices, Planner};
 use crate::redis::Server;
-use crate::stand_ins::StandIns;
 use crate::tally::{Outcome, Tally, Type};
 use file::{Encoder, Format};
 use walk::{Page, Take};
@@ -49,13 +49,13 @@ pub struct Export<'a> {
 
 impl Export<'_> {
     /// Passes every function library and key to `take`. Streams go through `placeholders` first, if given.
-    fn walk(&self, mut stand_ins: Option<StandIns>, take: &mut Take<'_>) -> Result<(), Failure> {
+    fn walk(&self, mut placeholders: Option<Placeholders>, take: &mut Take<'_>) -> Result<(), Failure> {
         let take: &mut Take<'_> = &mut |item| {
-            let Some(stand_ins) = &mut stand_ins else {
+            let Some(placeholders) = &mut placeholders else {
                 return take(item);
             };
-            stand_ins.push(item)?.map_or(Ok(()), &mut *take)?;
-            while let Some(item) = stand_ins.pop()? {
+            placeholders.push(item)?.map_or(Ok(()), &mut *take)?;
+            while let Some(item) = placeholders.pop()? {
                 take(item)?;
             }
             Ok(())
@@ -128,8 +128,8 @@ impl Export<'_> {
         let write = |out: &mut dyn Write| {
             let mut encoder = Encoder::new(BufWriter::with_capacity(1 << 20, out), format).map_err(failed)?;
             let mut tally = Tally::default();
-            let stand_ins = (format != Format::Rdb).then(StandIns::for_all_streams);
-            self.walk(stand_ins, &mut |mut item| {
+            let placeholders = (format != Format::Rdb).then(Placeholders::for_all_streams);
+            self.walk(placeholders, &mut |mut item| {
                 match &item {
                     Item::Part(part) if part.is_last => tally.count(Outcome::Key(part.value.kind().into())),
                     Item::Stream(part) if part.is_last => tally.count(Outcome::Key(Type::Stream)),
@@ -154,14 +154,14 @@ impl Export<'_> {
         // A truncated file of commands can look complete, so write under a temporary name and rename at the end.
         let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
         let folder = folder.unwrap_or(Path::new("."));
-        let mut aside = tempfile::Builder::new()
+        let mut temporary = tempfile::Builder::new()
             .prefix("quorate-unfinished-")
             .permissions(Permissions::from_mode(0o666))
             .tempfile_in(folder)
             .map_err(failed)?;
-        let tally = write(&mut aside)?;
-        aside.as_file().sync_all().map_err(failed)?;
-        aside
+        let tally = write(&mut temporary)?;
+        temporary.as_file().sync_all().map_err(failed)?;
+        temporary
             .persist_noclobber(path)
             .map_err(|error| failed(error.error))?;
         fs::File::open(folder)
@@ -199,7 +199,7 @@ impl Export<'_> {
             bytes: 0,
             tally: Tally::default(),
         };
-        self.walk(Some(StandIns::default()), &mut |item| {
+        self.walk(Some(Placeholders::default()), &mut |item| {
             let plan = planner.plan(item);
             plan.outcome
                 .into_iter()

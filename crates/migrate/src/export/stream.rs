@@ -8,7 +8,7 @@ use quorate_client::resp::Reply;
 
 use super::walk::{Take, has_other_type, is_too_long};
 use crate::item::{Item, Key, Part, now_ms};
-use crate::link::{Link, Trouble};
+use crate::link::{Link, LinkError};
 use crate::stream::{Counters, Id, Piece, id_text, parse_id};
 
 /// How many entries are asked for at once. Fewer if their reply would be too long.
@@ -18,7 +18,7 @@ const PAGE: usize = 512;
 enum Stop {
     /// The stream was removed or replaced, or has lost a group.
     Changed,
-    Trouble(Trouble),
+    LinkError(LinkError),
 }
 
 struct Walk<'w, 't> {
@@ -37,7 +37,7 @@ pub(super) fn read(
     key: Key,
     open: &mut Option<Key>,
     take: &mut Take<'_>,
-) -> Result<bool, Trouble> {
+) -> Result<bool, LinkError> {
     let part = Part {
         key,
         deadline_ms: None,
@@ -56,7 +56,7 @@ pub(super) fn read(
     {
         Ok(()) => Ok(true),
         Err(Stop::Changed) => Ok(false),
-        Err(Stop::Trouble(trouble)) => Err(trouble),
+        Err(Stop::LinkError(error)) => Err(error),
     }
 }
 
@@ -104,12 +104,12 @@ impl Walk<'_, '_> {
         while let Some(first) = from.filter(|first| *first <= last) {
             let (ends, size) = ([id_text(first), id_text(last)], page.to_string());
             let words = [command, &[&ends[0], &ends[1]], option, &[size.as_bytes()]].concat();
-            let reply = self.link.ask(&words).map_err(Stop::Trouble)?;
+            let reply = self.link.ask(&words).map_err(Stop::LinkError)?;
             if is_too_long(&reply) && page > 1 {
                 page /= 2;
                 continue;
             }
-            let pieces = self.judge(command[0], &reply, |reply| all(reply, &piece))?;
+            let pieces = self.parse_reply(command[0], &reply, |reply| all(reply, &piece))?;
             from = pieces
                 .last()
                 .filter(|_| pieces.len() == page)
@@ -121,21 +121,27 @@ impl Walk<'_, '_> {
     }
 
     fn ask<T>(&mut self, words: &[&[u8]], read: impl Fn(&Reply) -> Option<T>) -> Result<T, Stop> {
-        let reply = self.link.ask(words).map_err(Stop::Trouble)?;
-        self.judge(words[0], &reply, read)
+        let reply = self.link.ask(words).map_err(Stop::LinkError)?;
+        self.parse_reply(words[0], &reply, read)
     }
 
-    fn judge<T>(&self, name: &[u8], reply: &Reply, read: impl Fn(&Reply) -> Option<T>) -> Result<T, Stop> {
+    fn parse_reply<T>(
+        &self,
+        name: &[u8],
+        reply: &Reply,
+        read: impl Fn(&Reply) -> Option<T>,
+    ) -> Result<T, Stop> {
         let is_gone =
             matches!(reply, Reply::Error(why) if why == "ERR no such key" || why.starts_with("NOGROUP"));
         if is_gone || has_other_type(reply) {
             return Err(Stop::Changed);
         }
-        read(reply).ok_or_else(|| Stop::Trouble(self.link.unexpected(&String::from_utf8_lossy(name), reply)))
+        read(reply)
+            .ok_or_else(|| Stop::LinkError(self.link.unexpected(&String::from_utf8_lossy(name), reply)))
     }
 
     fn push(&mut self, piece: Piece) -> Result<(), Stop> {
-        if !piece.fits_behind(self.bytes) {
+        if !piece.fits_after(self.bytes) {
             self.end_part(false)?;
         }
         self.bytes += piece.bytes();
@@ -152,7 +158,7 @@ impl Walk<'_, '_> {
             is_last,
         };
         (self.bytes, *self.open) = (0, (!is_last).then(|| part.key.clone()));
-        (self.take)(Item::Stream(part)).map_err(|failure| Stop::Trouble(failure.into()))
+        (self.take)(Item::Stream(part)).map_err(|failure| Stop::LinkError(failure.into()))
     }
 }
 

@@ -7,10 +7,10 @@ use quorate_proto::Field;
 
 use super::walk::{MEMBERS, Take, has_other_type, is_still_large, is_too_long, scan_head};
 use crate::item::{Item, Key, PART_BYTES, Part, weight};
-use crate::link::{Head, Link, Trouble};
+use crate::link::{Head, Link, LinkError};
 
 /// Reads the reply to OBJECT ENCODING, and returns whether the hash has fields with deadlines.
-pub(super) fn is_one(link: &mut Link) -> Result<bool, Trouble> {
+pub(super) fn has_deadlines(link: &mut Link) -> Result<bool, LinkError> {
     match link.reply()? {
         Reply::Bulk(encoding) => Ok(encoding == b"listpackex"),
         Reply::Nil => Ok(false),
@@ -25,7 +25,7 @@ pub(super) fn read(
     first: Part,
     open: &mut Option<Key>,
     take: &mut Take<'_>,
-) -> Result<bool, Trouble> {
+) -> Result<bool, LinkError> {
     let name = &first.key.name;
     let mut hand_on = |fields: Vec<Field>, is_last: bool| {
         if fields.is_empty() && open.is_none() {
@@ -54,7 +54,7 @@ pub(super) fn read(
             Head::Bulk(_) => return Err(link.unreadable()),
         };
         let page = (0..count / 2).map(|_| Ok((link.string()?, link.string()?)));
-        let page = page.collect::<Result<Vec<_>, Trouble>>()?;
+        let page = page.collect::<Result<Vec<_>, LinkError>>()?;
         // A hash that has become small is answered whole, and fields would come twice.
         if next == "0" && cursor != "0" && !is_still_large(link, "HSCAN", name)? {
             return Ok(false);
@@ -82,7 +82,7 @@ fn with_deadlines(
     link: &mut Link,
     name: &[u8],
     pairs: &[(Bytes, Bytes)],
-) -> Result<Option<Vec<Field>>, Trouble> {
+) -> Result<Option<Vec<Field>>, LinkError> {
     let count = pairs.len().to_string();
     let mut words: Vec<&[u8]> = vec![b"HPEXPIRETIME", name, b"FIELDS", count.as_bytes()];
     words.extend(pairs.iter().map(|(field, _)| &field[..]));

@@ -14,7 +14,7 @@ use quorate_model_redis::commands::dump::Value;
 use super::{stream, timed_hash};
 use crate::failure::Failure;
 use crate::item::{Item, Key, PART_BYTES, Part, parse, weight};
-use crate::link::{Head, Link, Trouble};
+use crate::link::{Head, Link, LinkError};
 
 /// How many members or fields are asked for at once. Fewer if their reply would be too long.
 pub(super) const MEMBERS: usize = 1024;
@@ -46,7 +46,7 @@ impl Page {
         }
     }
 
-    pub(super) fn read(&mut self, link: &mut Link, take: &mut Take<'_>) -> Result<(), Trouble> {
+    pub(super) fn read(&mut self, link: &mut Link, take: &mut Take<'_>) -> Result<(), LinkError> {
         self.abandon(take)?;
         link.expect(&format!("SELECT {}", self.database))?;
         while !self.left.is_empty() {
@@ -82,7 +82,7 @@ impl Page {
     }
 
     /// Moves hashes with field deadlines to `timed`. Returns the types of the remaining keys.
-    fn set_timed_aside(&mut self, link: &mut Link, kinds: Vec<Kind>) -> Result<Vec<Kind>, Trouble> {
+    fn separate_timed_hashes(&mut self, link: &mut Link, kinds: Vec<Kind>) -> Result<Vec<Kind>, LinkError> {
         let hashes = self
             .left
             .iter()
@@ -91,7 +91,7 @@ impl Page {
         hashes.for_each(|(name, _)| link.push(&[b"OBJECT", b"ENCODING", name]));
         let mut others = Vec::new();
         for kind in kinds {
-            if kind == Kind::Hash && timed_hash::is_one(link)? {
+            if kind == Kind::Hash && timed_hash::has_deadlines(link)? {
                 self.timed.extend(self.left.remove(others.len()));
             } else {
                 others.push(kind);
@@ -101,14 +101,14 @@ impl Page {
     }
 
     /// Three pipelines: for the types, for the encodings of hashes, and for deadlines and values.
-    fn read_left(&mut self, link: &mut Link, take: &mut Take<'_>) -> Result<(), Trouble> {
+    fn read_left(&mut self, link: &mut Link, take: &mut Take<'_>) -> Result<(), LinkError> {
         self.left.iter().for_each(|name| link.push(&[b"TYPE", name]));
         let kinds = self
             .left
             .iter()
             .map(|_| kind(link))
             .collect::<Result<Vec<_>, _>>()?;
-        let kinds = self.set_timed_aside(link, kinds)?;
+        let kinds = self.separate_timed_hashes(link, kinds)?;
         for (name, kind) in self.left.iter().zip(&kinds) {
             link.push(&[b"PEXPIRETIME", name]);
             match kind {
@@ -155,7 +155,7 @@ impl Page {
         Ok(())
     }
 
-    fn read_large(&mut self, link: &mut Link, name: Bytes, take: &mut Take<'_>) -> Result<(), Trouble> {
+    fn read_large(&mut self, link: &mut Link, name: Bytes, take: &mut Take<'_>) -> Result<(), LinkError> {
         link.push(&[b"PEXPIRETIME", &name]);
         let mut part = self.begin(link, name.clone(), Kind::SortedSet)?;
         let (mut cursor, mut members) = (Bytes::from("0"), MEMBERS);
@@ -190,7 +190,7 @@ impl Page {
     }
 
     /// Reads the reply to PEXPIRETIME.
-    fn begin(&self, link: &mut Link, name: Bytes, kind: Kind) -> Result<Part, Trouble> {
+    fn begin(&self, link: &mut Link, name: Bytes, kind: Kind) -> Result<Part, LinkError> {
         let deadline_ms = match link.reply()? {
             Reply::Int(at_ms) => (at_ms >= 0).then_some(at_ms),
             other => return Err(link.unexpected("PEXPIRETIME", &other)),
@@ -213,7 +213,7 @@ impl Page {
         part: &mut Part,
         count: u64,
         take: &mut Take<'_>,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), LinkError> {
         let (mut left, mut bytes) = (count, 0);
         while left > 0 {
             if bytes + weight(part.value.elements(), 0) >= PART_BYTES {
@@ -259,7 +259,7 @@ impl Page {
 }
 
 /// Reads the reply to TYPE. A key that is gone passes for a string: GET will say the same.
-fn kind(link: &mut Link) -> Result<Kind, Trouble> {
+fn kind(link: &mut Link) -> Result<Kind, LinkError> {
     let reply = link.reply()?;
     let Reply::Simple(name) = &reply else {
         return Err(link.unexpected("TYPE", &reply));
@@ -272,7 +272,7 @@ fn kind(link: &mut Link) -> Result<Kind, Trouble> {
         "hash" => Kind::Hash,
         "stream" => Kind::Stream,
         _ => {
-            return Err(Trouble::lasting(format!(
+            return Err(LinkError::permanent(format!(
                 "a key has the type {name}, which this version does not know"
             )));
         }
@@ -280,7 +280,7 @@ fn kind(link: &mut Link) -> Result<Kind, Trouble> {
 }
 
 /// The cursor in a reply to ZSCAN or HSCAN, and how many strings follow.
-pub(super) fn scan_head(link: &mut Link) -> Result<(Bytes, u64), Trouble> {
+pub(super) fn scan_head(link: &mut Link) -> Result<(Bytes, u64), LinkError> {
     match (link.string()?, link.head()?) {
         (cursor, Head::Array(count)) => Ok((cursor, count)),
         _ => Err(link.unreadable()),
@@ -288,7 +288,7 @@ pub(super) fn scan_head(link: &mut Link) -> Result<(Bytes, u64), Trouble> {
 }
 
 /// Whether the command `scan` (HSCAN or ZSCAN) still returns the key in several pages.
-pub(super) fn is_still_large(link: &mut Link, scan: &str, name: &[u8]) -> Result<bool, Trouble> {
+pub(super) fn is_still_large(link: &mut Link, scan: &str, name: &[u8]) -> Result<bool, LinkError> {
     match link.ask(&[scan.as_bytes(), name, b"0", b"COUNT", b"1"])? {
         Reply::Array(parts) => Ok(parts.first() != Some(&Reply::Bulk(b"0".to_vec()))),
         reply if has_other_type(&reply) => Ok(false),

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::Cluster;
 use crate::failure::{Cause, Failure};
-use crate::link::{Link, Trouble};
+use crate::link::{Link, LinkError};
 use crate::plan::{Reach, Write};
 
 /// A shard rewrites the answers that it holds for a session with each write, so a batch is spread over many.
@@ -94,7 +94,7 @@ impl Request<'_> {
     }
 
     /// A reply for each write, or the error that says why there is none yet.
-    fn replies(&self, link: &mut Link) -> Result<Result<Vec<Reply>, String>, Trouble> {
+    fn replies(&self, link: &mut Link) -> Result<Result<Vec<Reply>, String>, LinkError> {
         let is_single = self.single().is_some();
         for _ in (0..=self.writes.len()).filter(|_| !is_single) {
             if let error @ Reply::Error(_) = link.reply()? {
@@ -102,16 +102,16 @@ impl Request<'_> {
             }
         }
         match link.reply()? {
-            Reply::Error(why) if why.starts_with("UNKNOWN the shard has forgotten") => Err(Trouble::Lasting(Failure {
+            Reply::Error(why) if why.starts_with("UNKNOWN the shard has forgotten") => Err(LinkError::Permanent(Failure {
                 message: "the cluster no longer knows which of the last writes have run (session_ttl_s), so the import \
                           cannot go on; remove its state to begin anew"
                     .to_owned(),
                 cause: Cause::UnknownOutcome,
             })),
-            Reply::Error(why) if Trouble::is_passing(&why) => Ok(Err(why)),
+            Reply::Error(why) if LinkError::is_transient(&why) => Ok(Err(why)),
             // The keys are still imported if the user or the cluster cannot have libraries.
             reply if self.writes[0].1.reach == Reach::Libraries => Ok(Ok(vec![reply])),
-            Reply::Error(why) if is_about_all(&why) => Err(link.unexpected("a write", &Reply::Error(why))),
+            Reply::Error(why) if affects_all_writes(&why) => Err(link.unexpected("a write", &Reply::Error(why))),
             reply if is_single => Ok(Ok(vec![reply])),
             Reply::Array(replies) if replies.len() == self.writes.len() => Ok(Ok(replies)),
             other => Err(link.unexpected("EXEC", &other)),
@@ -120,7 +120,7 @@ impl Request<'_> {
 }
 
 /// Whether an error is about the user or the cluster rather than the write. The import stops, and can be resumed.
-fn is_about_all(error: &str) -> bool {
+fn affects_all_writes(error: &str) -> bool {
     let signs = [
         "NOPERM",
         "NOAUTH",
@@ -151,15 +151,15 @@ pub(crate) fn send(
     {
         return Ok(vec![flush(cluster, write, is_repeat)?]);
     }
-    let mut lanes: BTreeMap<(u64, u16), Vec<_>> = BTreeMap::new();
+    let mut by_slot: BTreeMap<(u64, u16), Vec<_>> = BTreeMap::new();
     for (at, write) in writes.iter().enumerate() {
-        lanes
+        by_slot
             .entry((write.database, write.slot))
             .or_default()
             .push((at, write));
     }
     let mut databases: BTreeMap<u64, Vec<Request<'_>>> = BTreeMap::new();
-    for (number, ((database, _), writes)) in lanes.into_iter().enumerate() {
+    for (number, ((database, _), writes)) in by_slot.into_iter().enumerate() {
         databases
             .entry(database)
             .or_default()
@@ -190,7 +190,7 @@ pub(crate) fn send(
                 }
             }
             open = unanswered;
-            last.map_or(Ok(()), |why| Err(Trouble::Passing(why)))
+            last.map_or(Ok(()), |why| Err(LinkError::Transient(why)))
         })?;
     }
     Ok(replies)
@@ -206,7 +206,7 @@ fn flush(cluster: &mut Cluster, write: &Write, mut is_repeat: bool) -> Result<Re
         }
         link.expect(&format!("SELECT {}", write.database))?;
         match link.ask(&write.words())? {
-            Reply::Error(why) if Trouble::is_passing(&why) || is_about_all(&why) => {
+            Reply::Error(why) if LinkError::is_transient(&why) || affects_all_writes(&why) => {
                 Err(link.unexpected("a flush", &Reply::Error(why)))
             }
             reply => Ok(reply),

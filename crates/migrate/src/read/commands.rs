@@ -9,7 +9,7 @@ use quorate_model_redis::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use quorate_resp::client::{Inspected, inspect};
 use quorate_resp::wire::split_line;
 
-use super::parts::Terms;
+use super::parts::ReadOptions;
 use crate::input::Input;
 use crate::item::{Command, Item, LeftOut, Place, Reason, WORDS_MAX, parse, weight};
 
@@ -48,12 +48,12 @@ impl Commands {
     pub(super) fn next(
         &mut self,
         input: &mut Input<impl Read>,
-        terms: Terms,
+        options: ReadOptions,
     ) -> Result<Option<Item>, String> {
         // Where the open transaction began, the database there, and its size.
         let mut open: Option<(Place, u64, usize)> = None;
         while open.is_some() || self.ready.is_empty() {
-            let Some(words) = self.words(input, terms.bytes_max)? else {
+            let Some(words) = self.words(input, options.bytes_max)? else {
                 return match open {
                     Some((place, ..)) => Err(format!("cut off: the MULTI at {place} has no EXEC")),
                     None => Ok(None),
@@ -89,19 +89,19 @@ impl Commands {
                             return Err(format!("the transaction at {begun} is larger than 512 MiB"));
                         }
                     }
-                    self.ready.push_back(self.judge(words, terms));
+                    self.ready.push_back(self.classify(words, options));
                 }
             }
         }
         Ok(self.ready.pop_front())
     }
 
-    fn judge(&self, words: Words, terms: Terms) -> Item {
+    fn classify(&self, words: Words, options: ReadOptions) -> Item {
         let Words { place, all, is_whole } = words;
         if is_whole && matches!(&all[0][..], b"PING" | b"ECHO" | b"QUIT") {
             return Item::Ignored;
         }
-        if is_whole && terms.is_replay() {
+        if is_whole && options.is_replay() {
             return Item::Command(Command {
                 database: self.database,
                 place,
@@ -110,7 +110,7 @@ impl Commands {
             });
         }
         let reason = match is_whole.then(|| inspect(&all)) {
-            Some(Inspected::Write(keys)) if fits(&all, &keys, terms.bytes_max) => {
+            Some(Inspected::Write(keys)) if fits(&all, &keys, options.bytes_max) => {
                 return Item::Command(Command {
                     database: self.database,
                     place,

@@ -6,14 +6,14 @@ use quorate_model_redis::commands::dump::{Input as _, Reader};
 use serde::{Deserialize, Serialize};
 
 use super::commands::Commands;
-use super::lapsed::Lapsed;
-use super::parts::Terms;
+use super::expired::ExpiredKeys;
+use super::parts::ReadOptions;
 use super::rdb::{HEADER_BYTES, Rdb};
 use crate::failure::Failure;
 use crate::input::Input;
 use crate::item::{Item, Place, now_ms};
 use crate::observer::Progress;
-use crate::stand_ins::StandIns;
+use crate::placeholders::Placeholders;
 
 /// The magic bytes of files that are passed by mistake, each with advice for the user.
 const MISTAKES: &[(&[u8], &str)] = &[
@@ -66,12 +66,12 @@ pub(crate) struct File {
     pub(crate) may_be_log: bool,
     /// Its size, unless it is a pipe.
     pub(crate) bytes: Option<u64>,
-    pub(super) terms: Terms,
+    pub(super) options: ReadOptions,
     reader: Reader<Input<Box<dyn Read + Send>>>,
     rdb: Option<Rdb>,
     commands: Commands,
-    lapsed: Lapsed,
-    stand_ins: StandIns,
+    expired: ExpiredKeys,
+    placeholders: Placeholders,
     /// The number of items returned so far.
     items: u64,
     pub(super) position: Position,
@@ -136,7 +136,7 @@ impl File {
             name: name.to_owned(),
             bytes: None,
             may_be_log,
-            terms: Terms {
+            options: ReadOptions {
                 bytes_max,
                 has_field_deadlines: true,
                 now_ms: Some(now_ms()),
@@ -144,8 +144,8 @@ impl File {
             reader: Reader::new(input),
             rdb,
             commands,
-            lapsed: Lapsed::default(),
-            stand_ins: StandIns::default(),
+            expired: ExpiredKeys::default(),
+            placeholders: Placeholders::default(),
             items: 0,
             position: Position::default(),
         })
@@ -165,17 +165,17 @@ impl File {
         self.position = self.here();
         self.items += 1;
         loop {
-            if let Some(item) = self.stand_ins.pop()? {
+            if let Some(item) = self.placeholders.pop()? {
                 return Ok(Some(item));
             }
             let mut item = self.read();
-            if !self.terms.is_replay() {
-                item = item.and_then(|item| item.map(|item| self.lapsed.judge(item)).transpose());
+            if !self.options.is_replay() {
+                item = item.and_then(|item| item.map(|item| self.expired.check(item)).transpose());
             }
             let Some(item) = item.map_err(|why| Failure::new(format!("{}: {why}", self.name)))? else {
                 return Ok(None);
             };
-            if let Some(item) = self.stand_ins.push(item)? {
+            if let Some(item) = self.placeholders.push(item)? {
                 return Ok(Some(item));
             }
         }
@@ -188,14 +188,14 @@ impl File {
 
     fn read(&mut self) -> Result<Option<Item>, String> {
         if let Some(rdb) = &mut self.rdb
-            && let Some(item) = rdb.next(&mut self.reader, self.terms)?
+            && let Some(item) = rdb.next(&mut self.reader, self.options)?
         {
             return Ok(Some(item));
         }
         if self.rdb.take().is_some() {
             self.commands.rdb_end = Some(self.reader.from.offset);
         }
-        let item = self.commands.next(&mut self.reader.from, self.terms)?;
+        let item = self.commands.next(&mut self.reader.from, self.options)?;
         // Editors leave the last line break out. In a pipe it is more likely that the writer has died.
         match self.open_line().filter(|_| self.bytes.is_none()) {
             Some(place) => Err(format!("cut off: {place} has no line break")),
@@ -207,17 +207,17 @@ impl File {
         Position {
             items: self.items,
             checksum: self.reader.from.checksum,
-            now_ms: self.terms.now_ms,
+            now_ms: self.options.now_ms,
         }
     }
 
     pub(super) fn resume(&mut self, mut position: Position) -> Result<(), Failure> {
         // An older version may have cut a stream into fewer parts.
         let is_older = position.now_ms.is_none();
-        position.now_ms = position.now_ms.or(self.terms.now_ms);
-        self.terms.now_ms = position.now_ms;
+        position.now_ms = position.now_ms.or(self.options.now_ms);
+        self.options.now_ms = position.now_ms;
         while self.items < position.items && self.next()?.is_some() {}
-        if self.here() != position || is_older && self.stand_ins.pop()?.is_some() {
+        if self.here() != position || is_older && self.placeholders.pop()?.is_some() {
             return Err(Failure::new(format!(
                 "{} does not begin with what was imported",
                 self.name

@@ -11,14 +11,14 @@ use serde::{Deserialize, Serialize};
 
 use super::foreign;
 use super::masters::{Master, masters};
-use super::parts::{Parts, Terms};
+use super::parts::{Parts, ReadOptions};
 use crate::failure::Failure;
 use crate::item::{Item, Key, LeftOut, Reason, now_ms};
 use crate::libraries::Libraries;
-use crate::link::{Head, Trouble, databases, field};
+use crate::link::{Head, LinkError, databases, field};
 use crate::observer::Progress;
+use crate::placeholders::Placeholders;
 use crate::redis::Server;
-use crate::stand_ins::StandIns;
 
 /// Redis buffers all replies to a pipeline, so one pipeline requests at most this many bytes, or a single key.
 const ASKED_BYTES_MAX: u64 = 8 << 20;
@@ -49,7 +49,7 @@ pub(crate) struct Live {
     keys_expected: u64,
     server: Server,
     libraries: Libraries,
-    stand_ins: StandIns,
+    placeholders: Placeholders,
     /// Whether the server has PEXPIRETIME. Before version 7, Redis has only PTTL.
     tells_deadlines: bool,
     /// The sizes of the keys that were not asked for yet.
@@ -113,7 +113,7 @@ impl Live {
             keys_expected,
             server,
             libraries,
-            stand_ins: StandIns::default(),
+            placeholders: Placeholders::default(),
             tells_deadlines: !matches!(probe, Reply::Error(why) if is_unknown(&why)),
             sizes: VecDeque::new(),
             asked: (0, 0),
@@ -141,9 +141,9 @@ impl Live {
         }
     }
 
-    pub(super) fn next(&mut self) -> Result<Option<Item>, Trouble> {
+    pub(super) fn next(&mut self) -> Result<Option<Item>, LinkError> {
         loop {
-            if let Some(item) = self.stand_ins.pop()? {
+            if let Some(item) = self.placeholders.pop()? {
                 return Ok(Some(item));
             }
             if std::mem::take(&mut self.is_first_done) {
@@ -158,7 +158,7 @@ impl Live {
             self.select(master, database)?;
             let is_resumed = std::mem::take(&mut self.is_resumed);
             let Some(name) = self.position.keys.front() else {
-                self.turn_page()?;
+                self.next_page()?;
                 continue;
             };
             let name = name.clone().into();
@@ -167,14 +167,14 @@ impl Live {
                 return Ok(Some(Item::Abandoned(key)));
             }
             if let Some(item) = self.read(key)?
-                && let Some(item) = self.stand_ins.push(item)?
+                && let Some(item) = self.placeholders.push(item)?
             {
                 return Ok(Some(item));
             }
         }
     }
 
-    fn select(&mut self, master: usize, database: u64) -> Result<(), Trouble> {
+    fn select(&mut self, master: usize, database: u64) -> Result<(), LinkError> {
         let addr = &self.position.masters[master].addr;
         if self.server.link.addr != *addr {
             self.server = Server::open_member(&self.endpoint, addr)?;
@@ -182,7 +182,7 @@ impl Live {
         self.server.select(database)
     }
 
-    fn turn_page(&mut self) -> Result<(), Trouble> {
+    fn next_page(&mut self) -> Result<(), LinkError> {
         let position = &mut self.position;
         if let Some(cursor) = &position.cursor {
             let (next, keys) = self.server.link.scan(cursor)?;
@@ -195,7 +195,7 @@ impl Live {
     }
 
     /// Asks for the next keys of the page.
-    fn ask(&mut self) -> Result<(), Trouble> {
+    fn ask(&mut self) -> Result<(), LinkError> {
         let keys = &self.position.keys;
         if self.sizes.is_empty() {
             keys.iter()
@@ -228,14 +228,14 @@ impl Live {
     }
 
     /// Reads the next part of the current key, or begins to read the key.
-    fn read(&mut self, key: Key) -> Result<Option<Item>, Trouble> {
+    fn read(&mut self, key: Key) -> Result<Option<Item>, LinkError> {
         if let Some((mut parts, end)) = self.value.take() {
-            let terms = Terms {
+            let options = ReadOptions {
                 bytes_max: self.bytes_max,
                 has_field_deadlines: self.has_field_deadlines,
                 now_ms: Some(self.asked.1),
             };
-            let item = parts.next(&mut self.server.link.reader, terms);
+            let item = parts.next(&mut self.server.link.reader, options);
             let is_inside = self.server.link.reader.from.offset.saturating_add(TRAILER_BYTES) <= end;
             let Some(item) = item.filter(|_| is_inside) else {
                 return self.give_up(key, end);
@@ -288,10 +288,10 @@ impl Live {
     }
 
     /// Reports a key whose dump cannot be parsed, and skips the rest of the dump if that is still possible.
-    fn give_up(&mut self, key: Key, end: u64) -> Result<Option<Item>, Trouble> {
+    fn give_up(&mut self, key: Key, end: u64) -> Result<Option<Item>, LinkError> {
         if self.server.link.reader.from.offset > end {
             let (addr, name) = (&self.server.link.addr, key.name.escape_ascii());
-            return Err(Trouble::lasting(format!(
+            return Err(LinkError::permanent(format!(
                 "{addr} has sent a dump of \"{name}\" that cannot be read"
             )));
         }
@@ -300,7 +300,7 @@ impl Live {
     }
 
     /// Skips to the end of the current key's dump, and marks the key as finished.
-    fn pass_to(&mut self, end: u64) -> Result<(), Trouble> {
+    fn pass_to(&mut self, end: u64) -> Result<(), LinkError> {
         self.is_first_done = true;
         let input = &mut self.server.link.reader.from;
         let passed = input.pass(end.saturating_sub(input.offset));
@@ -309,7 +309,7 @@ impl Live {
             .ok_or_else(|| self.server.link.unreadable())
     }
 
-    fn finish(&mut self) -> Result<Option<Item>, Trouble> {
+    fn finish(&mut self) -> Result<Option<Item>, LinkError> {
         if let Some(name) = self.position.functions.front() {
             self.is_first_done = true;
             return Ok(Some(match self.libraries.0.remove(name) {
@@ -319,7 +319,7 @@ impl Live {
         }
         if masters(&self.endpoint, |_, _| Ok(()))? != self.position.masters {
             let why = "Redis was restarted or has moved slots meanwhile, so keys may have been missed";
-            return Err(Trouble::lasting(why.to_owned()));
+            return Err(LinkError::permanent(why.to_owned()));
         }
         Ok(None)
     }

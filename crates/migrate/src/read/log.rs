@@ -11,7 +11,7 @@ use quorate_model_redis::commands::dump::checksum;
 
 use super::file::{File, Position};
 use super::manifest;
-use super::parts::Terms;
+use super::parts::ReadOptions;
 use super::scratch::Scratch;
 use crate::failure::Failure;
 use crate::item::{Item, LeftOut, Reason, Subject, now_ms};
@@ -74,7 +74,9 @@ impl Log {
         bytes_max: usize,
         observer: Arc<dyn Observer>,
     ) -> Self {
-        files.iter_mut().for_each(|file| file.terms = Terms::REPLAY);
+        files
+            .iter_mut()
+            .for_each(|file| file.options = ReadOptions::REPLAY);
         let here = Position {
             items: 0,
             checksum: Some(0),
@@ -119,8 +121,8 @@ impl Log {
             return Ok(Some(Item::LeftOut(left_out)));
         }
         let mut keys = File::of("the temporary file of the keys", scratch.save()?, self.bytes_max)?;
-        keys.terms.has_field_deadlines = self.has_field_deadlines;
-        self.keys.insert(keys).terms.now_ms = self.here.now_ms;
+        keys.options.has_field_deadlines = self.has_field_deadlines;
+        self.keys.insert(keys).options.now_ms = self.here.now_ms;
         Ok(Some(Item::Replayed(self.commands)))
     }
 

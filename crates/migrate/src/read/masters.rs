@@ -108,10 +108,10 @@ pub(super) fn masters(
 
 /// Fails if a slot is being migrated to or from this server. Only the server itself reports that.
 fn check_slots(server: &mut Server) -> Result<Listing, Failure> {
-    let nodes = server.link.expect("CLUSTER NODES").map_err(|trouble| {
+    let nodes = server.link.expect("CLUSTER NODES").map_err(|error| {
         Failure::new(format!(
             "cannot see whether slots are moving: {}",
-            Failure::from(trouble).message
+            Failure::from(error).message
         ))
     })?;
     let mut listing = Listing::default();

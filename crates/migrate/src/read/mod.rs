@@ -4,16 +4,16 @@
 //! | --- | --- |
 //! | `file` | a file or standard input, which holds an RDB file, commands, or an RDB file followed by commands |
 //! | `rdb`, `opcode`, `foreign` | an RDB file; skips the types that Quorate lacks |
-//! | `commands`, `lapsed` | commands as lines or RESP; detects those that modify an expired key |
+//! | `commands`, `expired` | commands as lines or RESP; detects those that modify an expired key |
 //! | `log`, `manifest`, `scratch` | an append-only file; its directory; its keys while it is replayed |
 //! | `live`, `masters` | a running Redis; which servers have its keys |
 //! | `records` | the records of a backup |
 //! | `parts`, `stream` | a value in Redis's form, part by part |
 
 mod commands;
+mod expired;
 mod file;
 mod foreign;
-mod lapsed;
 mod live;
 mod log;
 mod manifest;
@@ -56,7 +56,7 @@ impl Source {
     /// Makes the source leave out hashes with field deadlines, for a cluster that does not support them.
     pub(crate) fn leave_out_field_deadlines(&mut self) {
         match self {
-            Source::File(file) => file.terms.has_field_deadlines = false,
+            Source::File(file) => file.options.has_field_deadlines = false,
             Source::Log(log) => log.has_field_deadlines = false,
             Source::Live(live) => live.has_field_deadlines = false,
         }

@@ -16,7 +16,7 @@ const SCORE_BYTES: usize = 31;
 
 /// The limits and the time that apply while values are read.
 #[derive(Clone, Copy)]
-pub(super) struct Terms {
+pub(super) struct ReadOptions {
     /// The size of the longest command.
     pub(super) bytes_max: usize,
     /// The time by which fields have expired. `None` in a replay, where nothing does.
@@ -25,7 +25,7 @@ pub(super) struct Terms {
     pub(super) has_field_deadlines: bool,
 }
 
-impl Terms {
+impl ReadOptions {
     /// The limits for replaying an append-only file. The cluster's limits apply only to the resulting keys.
     pub(super) const REPLAY: Self = Self {
         bytes_max: 512 << 20,
@@ -93,10 +93,10 @@ impl Parts {
     }
 
     /// The next part. If it does not fit into a command, the rest is read and the key is left out.
-    pub(super) fn next(&mut self, reader: &mut Reader<impl Input>, terms: Terms) -> Option<Item> {
-        let Terms {
+    pub(super) fn next(&mut self, reader: &mut Reader<impl Input>, options: ReadOptions) -> Option<Item> {
+        let ReadOptions {
             bytes_max, now_ms, ..
-        } = terms;
+        } = options;
         if let Some(stream) = &mut self.stream {
             let value = stream.part(reader)?;
             if stream.is_too_large || !pieces_fit(&self.key.name, &value, bytes_max) {
@@ -108,7 +108,7 @@ impl Parts {
             return Some(Item::Stream(self.part(value)));
         }
         let value = self.read(reader, now_ms)?;
-        let is_too_new = matches!(value, Value::TimedHash(_)) && !terms.has_field_deadlines;
+        let is_too_new = matches!(value, Value::TimedHash(_)) && !options.has_field_deadlines;
         if is_too_new || reader.held().is_none() || !fits(&self.key.name, &value, bytes_max) {
             while !self.is_done() {
                 self.read(reader, now_ms)?;

@@ -16,7 +16,7 @@ use super::opcode::{
     AUX, DEADLINE_MS, DEADLINE_S, END, FREQUENCY, FUNCTIONS, IDLE, KEY_META, MODULE_AUX, SELECT, SIZES,
     SLOT_INFO,
 };
-use super::parts::{Parts, Terms};
+use super::parts::{Parts, ReadOptions};
 use crate::input::Input;
 use crate::item::{Item, Key, LeftOut, Reason, Subject, parse};
 
@@ -81,10 +81,10 @@ impl Rdb {
     pub(super) fn next(
         &mut self,
         reader: &mut Reader<Input<impl Read>>,
-        terms: Terms,
+        options: ReadOptions,
     ) -> Result<Option<Item>, String> {
         loop {
-            let Some(record) = self.record(reader, terms) else {
+            let Some(record) = self.record(reader, options) else {
                 return Err(reader
                     .from
                     .explain(&format!("the record at offset {}", self.begun)));
@@ -104,9 +104,9 @@ impl Rdb {
         }
     }
 
-    fn record(&mut self, reader: &mut Reader<Input<impl Read>>, terms: Terms) -> Option<Record> {
+    fn record(&mut self, reader: &mut Reader<Input<impl Read>>, options: ReadOptions) -> Option<Record> {
         if let Some(mut parts) = self.value.take() {
-            let item = parts.next(reader, terms)?;
+            let item = parts.next(reader, options)?;
             self.value = Some(parts).filter(|parts| !parts.is_done());
             return Some(Record::Item(item));
         }

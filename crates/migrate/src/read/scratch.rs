@@ -15,18 +15,18 @@ use tempfile::TempDir;
 
 use super::foreign;
 use super::opcode::{DEADLINE_MS, END, SELECT};
-use super::parts::{Parts, Terms};
+use super::parts::{Parts, ReadOptions};
 use crate::content::{Content, expire};
 use crate::failure::Failure;
 use crate::input::Input;
 use crate::item::{Command, Item, Key, LeftOut, Part, Reason, Subject, parse};
-use crate::stand_ins::StandIns;
+use crate::placeholders::Placeholders;
 
 pub(super) struct Scratch {
     replay: Replay<LsmEngine>,
     now_ms: i64,
     /// The streams, with their databases, for which an uncertain trim was already reported.
-    doubted: BTreeSet<(u64, Vec<u8>)>,
+    uncertain_trims: BTreeSet<(u64, Vec<u8>)>,
     /// Declared last, so that it is removed after the engine is closed.
     _directory: TempDir,
 }
@@ -45,7 +45,7 @@ impl Scratch {
         Ok(Self {
             replay: Replay::new(engine, now_ms.unsigned_abs()),
             now_ms,
-            doubted: BTreeSet::new(),
+            uncertain_trims: BTreeSet::new(),
             _directory: directory,
         })
     }
@@ -137,7 +137,7 @@ impl Scratch {
             return self.restore(key, deadline_ms, payload);
         }
         let refusal = self.run(*database, words)?;
-        if self.replay.is_in_doubt() && self.doubted.insert((*database, words[1].to_vec())) {
+        if self.replay.is_in_doubt() && self.uncertain_trims.insert((*database, words[1].to_vec())) {
             let name = words[1].escape_ascii().to_string();
             let what = format!("{place}: what MAXLEN ACKED trims of \"{name:.200}\" in database {database}");
             return Ok(Some(LeftOut {
@@ -174,16 +174,16 @@ impl Scratch {
             return self.take(key.left_out(Reason::Unreadable));
         };
         self.run(key.database, &["DEL".into(), key.name.clone()])?;
-        let (mut stand_ins, mut left_out) = (StandIns::default(), None);
+        let (mut placeholders, mut left_out) = (Placeholders::default(), None);
         while !parts.is_done() {
-            let Some(item) = parts.next(&mut reader, Terms::REPLAY) else {
+            let Some(item) = parts.next(&mut reader, ReadOptions::REPLAY) else {
                 return self.take(key.left_out(Reason::Unreadable));
             };
-            if let Some(item) = stand_ins.push(item)? {
+            if let Some(item) = placeholders.push(item)? {
                 left_out = left_out.or(self.take(item)?);
             }
         }
-        while let Some(item) = stand_ins.pop()? {
+        while let Some(item) = placeholders.pop()? {
             left_out = left_out.or(self.take(item)?);
         }
         Ok(left_out)

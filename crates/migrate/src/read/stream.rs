@@ -77,7 +77,7 @@ impl Pieces {
         let (mut part, mut bytes) = (Vec::new(), 0);
         while !self.is_done() {
             match self.ready.front() {
-                Some(piece) if piece.fits_behind(bytes) => {
+                Some(piece) if piece.fits_after(bytes) => {
                     bytes += piece.bytes();
                     part.extend(self.ready.pop_front());
                 }

@@ -201,7 +201,7 @@ impl Machine {
             Err(_) => return Err(StartError::NotLeader { hint: self.hint() }),
         };
         Ok(Started {
-            index: CommandIndex(self.numbers.promise(term, index)),
+            index: CommandIndex(self.numbers.reserve(term, index)),
             term,
         })
     }

@@ -42,8 +42,8 @@ impl Machine {
             .reads_mut()
             .take_late(|read| read.deadline_us <= now_us);
         self.refuse(late);
-        let patience = self.limits.tick_us * u64::from(self.limits.election_ticks) / 4;
-        if now_us.saturating_sub(self.rounds_checked.1) >= patience {
+        let retry_us = self.limits.tick_us * u64::from(self.limits.election_ticks) / 4;
+        if now_us.saturating_sub(self.rounds_checked.1) >= retry_us {
             self.member.reads_mut().ask_again(self.rounds_checked.0);
             self.rounds_checked = (self.rounds.newest(), now_us);
         }

@@ -209,7 +209,7 @@ impl Machine {
 
     /// Sends lost chunks again, and drops snapshots that the receiver no longer needs.
     pub(super) fn tick_snapshots(&mut self) {
-        let patience = self.limits.tick_us * u64::from(self.limits.election_ticks) / 2;
+        let retry_us = self.limits.tick_us * u64::from(self.limits.election_ticks) / 2;
         for to in self.snapshots.outgoing.keys().copied().collect::<Vec<_>>() {
             let progress = self.member.progress(to);
             let is_wanted = progress.is_some_and(|progress| progress.state == ProgressState::Snapshot);
@@ -218,7 +218,7 @@ impl Machine {
             };
             if !is_wanted || outgoing.term != self.member.term() {
                 self.snapshots.outgoing.remove(&to);
-            } else if outgoing.chunks.may_be_lost(patience, self.now_us) {
+            } else if outgoing.chunks.may_be_lost(retry_us, self.now_us) {
                 outgoing.attempts += 1;
                 outgoing.chunks.rewind();
                 if outgoing.attempts > ATTEMPTS_MAX {

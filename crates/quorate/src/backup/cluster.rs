@@ -1,4 +1,4 @@
-//! The connection to the cluster. The client library finds leaders, and repeats what had no answer.
+//! The connection to the cluster for backups and restores. The client library finds leaders and retries requests.
 
 use std::time::{Duration, Instant};
 
@@ -9,8 +9,8 @@ use crate::cli::{Failure, UNKNOWN};
 use crate::credentials::with_advice;
 use crate::kv::Target;
 
-/// In multiples of `--timeout-ms`: how long a node may take for a request, which can be 64 MiB long, and how long the request is
-/// repeated. It is better to wait for an election or a restart than to give up the work of an hour.
+/// Multiples of `--timeout-ms`: the limit for one attempt, which can carry 64 MiB, and the limit including retries.
+/// Waiting out an election or a restart is better than abandoning an hour's work.
 const ATTEMPT: u32 = 3;
 pub(super) const DEADLINE: u32 = 10;
 
@@ -22,7 +22,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) async fn connect(target: &Target) -> Result<Self, Failure> {
-        // All databases are meant, whichever a URL names.
+        // A backup covers all databases, so a database in a URL is ignored.
         let (nodes, common) = target.credentials.with(&target.endpoints, 0)?;
         let timeout = Duration::from_millis(target.timeout_ms.clamp(1, u32::MAX.into()));
         let options = Options::default()
@@ -41,7 +41,7 @@ impl Cluster {
         let begun = Instant::now();
         loop {
             match self.client.command(command).await {
-                // A cluster that has just begun is about to agree on its version.
+                // A new cluster answers LOADING until it has agreed on its version.
                 Err(Error::Refused(why)) if why.code() == "LOADING" && begun.elapsed() < self.timeout => {
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }

@@ -1,5 +1,5 @@
-//! What a backup holds. Whoever writes or reads one passes everything through here, which checks that it is whole: each slot
-//! once (B1), each key within its shard, each collection from its first record to its last.
+//! Validates and summarizes the records of a backup. Both writing and reading pass every record through here, to check
+//! that each slot is covered once (B1), each key is within its shard, and each collection is complete.
 
 use quorate_proto::{Content, Field, Moment, Record};
 use quorate_request::SLOTS;
@@ -16,7 +16,7 @@ pub(super) struct Sum {
 }
 
 /// The class of keys without a deadline.
-const LASTING: usize = 64;
+const NO_DEADLINE: usize = 64;
 
 #[derive(Clone, Debug)]
 pub(super) struct Contents {
@@ -26,32 +26,32 @@ pub(super) struct Contents {
     /// The slot of the last record.
     pub(super) slot: u16,
     since_ms: u64,
-    /// By class: the keys of class `n` above 0 live for at least `2^n` ms from `since_ms` on. So those that cannot have expired
-    /// meanwhile can be compared at any later time.
-    sums: [Sum; LASTING + 1],
+    /// The sums by lifetime class. Keys of class `n` above 0 live for at least `2^n` ms after `since_ms`. A later
+    /// comparison can therefore use just the classes that cannot have expired yet.
+    sums: [Sum; NO_DEADLINE + 1],
     /// The collection whose last record is still to come: the hash of its key, and the number of its elements so far.
     unfinished: Option<(u64, u64)>,
-    /// The class of the present key: that of its element that lives longest.
+    /// The lifetime class of the current key, which is the class of its longest-lived element.
     class: usize,
     pub(super) has_field_deadlines: bool,
 }
 
 impl Contents {
-    /// Nothing yet. `since_ms` is about now if [`Contents::outliving`] is needed.
+    /// Creates empty contents. `since_ms` must be about the current time if [`Contents::outliving`] is used.
     pub(super) fn new(since_ms: u64) -> Self {
         Self {
             shards: Vec::new(),
             databases: Default::default(),
             slot: 0,
             since_ms,
-            sums: [Sum::default(); LASTING + 1],
+            sums: [Sum::default(); NO_DEADLINE + 1],
             unfinished: None,
             class: 0,
             has_field_deadlines: false,
         }
     }
 
-    /// The first slot that no shard has had yet.
+    /// The first slot that the shards so far do not cover.
     pub(super) fn next_slot(&self) -> u16 {
         self.shards.last().map_or(0, |last| last.span.slots().end)
     }
@@ -119,7 +119,7 @@ impl Contents {
     }
 
     fn class_of(&self, deadline_ms: Option<u64>) -> usize {
-        deadline_ms.map_or(LASTING, |at_ms| {
+        deadline_ms.map_or(NO_DEADLINE, |at_ms| {
             at_ms.saturating_sub(self.since_ms).max(1).ilog2() as usize
         })
     }
@@ -151,10 +151,10 @@ impl Contents {
 
     /// The number of keys that have a deadline, or only fields with one.
     pub(super) fn expiring(&self) -> u64 {
-        total(&self.sums[..LASTING]).keys
+        total(&self.sums[..NO_DEADLINE]).keys
     }
 
-    /// The sum of the classes whose keys all live longer than until then.
+    /// The sum of the lifetime classes whose keys all expire after `at_ms`.
     pub(super) fn outliving(&self, at_ms: u64) -> Sum {
         total(&self.sums[self.class_of(Some(at_ms)) + 1..])
     }
@@ -185,7 +185,7 @@ fn hash_of_key(record: &Record) -> u64 {
     hash(&record.key, hash(&[record.database, kind as u8], deadline_ms))
 }
 
-/// The digest of elements of the key with this hash, which come behind `before` others.
+/// The digest of some elements of a key. `key` is the key's hash, and `before` the number of preceding elements.
 fn digest(content: &Content, key: u64, before: u64) -> u64 {
     let pair = |first: &[u8], second: &[u8]| hash(second, hash(first, key));
     match content {
@@ -208,7 +208,8 @@ fn digest(content: &Content, key: u64, before: u64) -> u64 {
     }
 }
 
-/// Without a deadline it is that in any other hash, which this one becomes when its other fields have expired.
+/// The digest of a hash field. Without a deadline it is the same as in a plain hash, because the key becomes one when
+/// its other fields expire.
 fn digest_of_field(field: &Field, key: u64) -> u64 {
     let plain = hash(&field.value, hash(&field.name, key));
     field

@@ -1,5 +1,5 @@
-//! Where a backup is written. Shards may have to be read anew, so what was written of them must be taken back. A file is cut
-//! for that. A pipe cannot be, so it gets only what is final, from a temporary file.
+//! The output of a backup, with rollback. A shard may have to be read again, so what was already written of it must be
+//! discarded. A file is simply truncated. A pipe cannot be, so data is staged in a temporary file until it is final.
 
 use std::fs::{self, File};
 use std::io::{self, IsTerminal as _, Seek as _, SeekFrom};
@@ -16,17 +16,17 @@ use crate::cli::Failure;
 
 pub(super) struct Destination {
     name: String,
-    /// Only its owner can read it.
+    /// The file being written. Only its owner can read it.
     file: File,
-    /// Its bytes that are not taken back.
+    /// The number of bytes in `file` that are final.
     kept: u64,
     place: Place,
 }
 
 enum Place {
-    /// The file lies beside `path` and replaces it at the end. It is removed if the backup fails.
-    Aside { aside: TempPath, path: PathBuf },
-    /// The file has no name, and is emptied into this.
+    /// A temporary file next to `path`, which replaces it at the end. It is removed if the backup fails.
+    Temporary { temporary: TempPath, path: PathBuf },
+    /// An unnamed temporary file, whose final bytes are copied to this stream.
     Stream(File),
 }
 
@@ -50,7 +50,7 @@ impl Destination {
             let created = File::options().write(true).open(path).and_then(stream);
             (path.display().to_string(), created)
         } else {
-            (path.display().to_string(), aside(path))
+            (path.display().to_string(), temporary(path))
         };
         let (file, place) = created.map_err(|error| Failure::new(format!("cannot write {name}: {error}")))?;
         Ok(Self {
@@ -61,7 +61,7 @@ impl Destination {
         })
     }
 
-    /// What to call it in an error.
+    /// The destination's name in error messages.
     pub(super) fn name(&self) -> &str {
         &self.name
     }
@@ -74,10 +74,10 @@ impl Destination {
         &mut self.file
     }
 
-    /// What was written so far is final.
+    /// Marks everything written so far as final.
     pub(super) fn keep(&mut self) -> io::Result<()> {
         match &mut self.place {
-            Place::Aside { .. } => {
+            Place::Temporary { .. } => {
                 self.kept = self.file.stream_position()?;
                 Ok(())
             }
@@ -92,18 +92,18 @@ impl Destination {
     }
 
     /// Removes what was written since the last [`Destination::keep`].
-    pub(super) fn take_back(&mut self) -> io::Result<()> {
+    pub(super) fn roll_back(&mut self) -> io::Result<()> {
         self.file.set_len(self.kept)?;
         self.file.seek(SeekFrom::Start(self.kept)).map(drop)
     }
 
-    /// The backup is whole. A file is durable under its name when this returns.
+    /// Completes the backup. A file is durable under its final name when this returns.
     pub(super) fn finish(mut self) -> io::Result<()> {
         self.keep()?;
         match self.place {
-            Place::Aside { aside, path } => {
+            Place::Temporary { temporary, path } => {
                 self.file.sync_all()?;
-                aside.persist(&path)?;
+                temporary.persist(&path)?;
                 File::open(folder_of(&path))?.sync_all()
             }
             Place::Stream(stream) if stream.metadata()?.is_file() => stream.sync_all(),
@@ -116,7 +116,7 @@ fn stream(to: File) -> io::Result<(File, Place)> {
     Ok((tempfile::tempfile()?, Place::Stream(to)))
 }
 
-fn aside(path: &Path) -> io::Result<(File, Place)> {
+fn temporary(path: &Path) -> io::Result<(File, Place)> {
     // A symbolic link stays, and what it names is replaced.
     let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
     let mut prefix = path.file_name().ok_or(io::ErrorKind::InvalidInput)?.to_owned();
@@ -125,9 +125,9 @@ fn aside(path: &Path) -> io::Result<(File, Place)> {
         .prefix(&prefix)
         .suffix(".partial")
         .tempfile_in(folder_of(&path));
-    let (file, aside) = created?.into_parts();
-    remove_on_signal(aside.to_path_buf())?;
-    Ok((file, Place::Aside { aside, path }))
+    let (file, temporary) = created?.into_parts();
+    remove_on_signal(temporary.to_path_buf())?;
+    Ok((file, Place::Temporary { temporary, path }))
 }
 
 fn folder_of(path: &Path) -> &Path {

@@ -1,4 +1,5 @@
-//! The frames of a backup, as `docs/internals/formats-backup.md` draws them.
+//! Writes and reads the backup file format: a header, and frames with chained checksums.
+//! `docs/internals/formats-backup.md` has the layout.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -17,7 +18,7 @@ use super::report::Report;
 
 /// The version of a backup with nothing but keys, which older builds read too.
 const ONLY_KEYS: u32 = 1;
-/// Added to that for the frames before the first shard.
+/// Flags that are added to `ONLY_KEYS` for each optional section before the first shard.
 const WITH_USERS: u32 = 1;
 const WITH_FUNCTIONS: u32 = 2;
 const WITH_ORDERED: u32 = 4;
@@ -35,9 +36,9 @@ const USERS: u8 = 4;
 const FUNCTIONS: u8 = 5;
 const ORDERED: u8 = 6;
 
-/// Kind and length.
+/// The size of a frame's header: its kind and length.
 const HEAD_BYTES: usize = 5;
-/// A page with the longest value, or the longest element.
+/// The largest frame body: a page with the longest possible value or element.
 const BODY_BYTES_MAX: u64 = VALUE_BYTES_MAX + (1 << 20);
 
 /// Why a backup is refused.
@@ -140,12 +141,12 @@ fn end_of(sum: Sum) -> Vec<u8> {
 /// What a frame holds.
 #[derive(PartialEq, Debug)]
 pub(super) enum Piece {
-    /// With the number of its bytes.
+    /// A piece of the ordered keys, and its encoded size.
     Ordered(OrderedPiece, usize),
     Shard,
     /// Records, and their bytes.
     Page(Vec<Record>, Bytes),
-    /// The backup was whole.
+    /// The end of a complete backup.
     End,
 }
 
@@ -218,7 +219,7 @@ impl<R: Read> Reader<R> {
         Ok(piece)
     }
 
-    /// Its kind and body.
+    /// Reads a frame, verifies its checksum, and returns its kind and body.
     fn frame(&mut self) -> Result<(u8, Bytes), Refusal> {
         let at = self.at;
         let damaged = |why: &str| Refusal::Damaged { at, why: why.into() };

@@ -1,4 +1,4 @@
-//! Reads the libraries of functions for a backup, and restores them. They are a payload of FUNCTION DUMP.
+//! Backs up and restores function libraries, in the format of FUNCTION DUMP.
 
 use bytes::Bytes;
 use quorate_client::Command;
@@ -11,7 +11,7 @@ use crate::cli::Failure;
 use crate::kv::unexpected;
 use crate::migrate::Existing;
 
-/// `None` if there are none.
+/// Fetches the cluster's function libraries. `None` if there are none.
 pub(super) async fn dump(cluster: &Cluster) -> Result<Option<Bytes>, Failure> {
     match cluster
         .ask(
@@ -35,9 +35,9 @@ pub(super) async fn dump(cluster: &Cluster) -> Result<Option<Bytes>, Failure> {
     }
 }
 
-/// Restores them in one change.
+/// Restores the function libraries atomically.
 pub(super) async fn restore(cluster: &Cluster, dump: &[u8], existing: Existing) -> Result<(), Failure> {
-    // Like a read, it can be repeated without a session.
+    // The command is idempotent, so it is retried like a read, without a session.
     let command = Command::read("QUORATE")
         .arg("RESTORE")
         .arg("FUNCTIONS")

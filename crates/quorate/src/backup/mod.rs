@@ -68,7 +68,7 @@ pub struct BackupArgs {
     /// Include the users, with the hashes of their passwords
     #[arg(long)]
     users: bool,
-    /// Take each shard at a moment of its own; needs no coordinator, but may tear transactions over shards
+    /// Take each shard at a moment of its own; needs no coordinator, but may catch only part of a cross-shard transaction
     #[arg(long)]
     shard_by_shard: bool,
     #[command(flatten)]
@@ -211,7 +211,7 @@ pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
         if is_file {
             verify(&file, &path)?;
             io::Seek::rewind(&mut file).map_err(|error| about(&path, error))?;
-            // That may have taken minutes.
+            // Check again, since verifying may have taken minutes.
             restore::check_empty(&cluster).await?;
         }
         if args.replace_ordered {

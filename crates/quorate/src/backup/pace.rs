@@ -7,13 +7,13 @@ use quorate_request::SLOTS;
 
 use super::contents::Contents;
 
-/// Time that was not used can be made up for, up to this much. Timers wake late, but a stall must not end in a burst.
+/// The most unused time that may be made up for. This absorbs late timers, without allowing a burst after a stall.
 const CREDIT: Duration = Duration::from_millis(100);
 
 pub(super) struct Pace {
     /// Bytes in a second.
     rate: Option<u64>,
-    /// When the bytes so far are paid for.
+    /// The earliest time at which more bytes may be sent.
     due: Instant,
     bar: ProgressBar,
 }

@@ -80,13 +80,14 @@ pub(super) fn restore(file: File, path: &Path, selection: Selection, common: &Co
     verdict(&tally)
 }
 
-/// A pipe is copied to a file without a name: the cluster cannot be emptied again if its end turns out to be damaged.
+/// Returns a file that can be read twice, copying a pipe to a temporary file. The whole backup must be verified first,
+/// because writes into a live cluster cannot be undone.
 fn rereadable(file: File, path: &Path) -> Result<File, Failure> {
     if file.metadata().is_ok_and(|about| about.is_file()) {
         return Ok(file);
     }
     let copy = tempfile::tempfile().map_err(|error| about(path, not_copied(error)))?;
-    // It is checked on the way, so that what is no backup does not fill the disk.
+    // Verify while copying, so that input that is not a backup does not fill the disk.
     verify(
         Tee {
             from: file,

@@ -20,11 +20,11 @@ pub(super) struct Report {
     pub(super) users: Option<Bytes>,
     /// The libraries of functions, if it has any.
     pub(super) functions: Option<Bytes>,
-    /// Of a backup: how often a shard had to be read anew.
+    /// For a backup: how often a shard had to be read again.
     pub(super) read_anew: Option<u64>,
-    /// Of a backup: whether all shards were taken at one moment.
+    /// For a backup: whether all shards were read as of the same moment.
     pub(super) is_one_moment: Option<bool>,
-    /// Of a restore: the keys that the cluster has at the end.
+    /// For a restore: the number of keys in the cluster at the end.
     pub(super) found: Option<u64>,
 }
 
@@ -42,7 +42,7 @@ impl Report {
         }
     }
 
-    /// `done` says what was done since `begun`.
+    /// Formats the report. `done` is the verb for its first line, such as "restored".
     pub(super) fn text(&self, done: &str, begun: Instant, is_json: bool) -> String {
         let seconds = begun.elapsed().as_secs_f64();
         if is_json {
@@ -51,7 +51,7 @@ impl Report {
         let (sum, shards) = (self.contents.sum(), &self.contents.shards);
         let times = || shards.iter().map(|moment| moment.wall_ms);
         let [first, last] = [times().min(), times().max()].map(|ms| {
-            // A later time cannot be printed.
+            // The formatter cannot print a time after the year 9999.
             let ms = ms.unwrap_or(0).min(253_402_300_799_999);
             humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(ms))
         });
@@ -91,7 +91,7 @@ impl Report {
         lines.join("\n")
     }
 
-    /// Those with keys, and how many.
+    /// The non-empty databases, each with its number of keys.
     fn databases(&self) -> impl Iterator<Item = (u8, u64)> {
         (0..).zip(self.contents.databases).filter(|(_, keys)| *keys > 0)
     }

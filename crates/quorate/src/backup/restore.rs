@@ -27,17 +27,17 @@ use crate::cli::{Failure, UNKNOWN};
 use crate::kv::unexpected;
 use crate::migrate::Existing;
 
-/// The most pages that are under way, and their bytes, unless there is only one.
+/// The most pages in flight, and the most bytes. A single page may be larger.
 const PAGES_MAX: usize = 8;
 const BYTES_MAX: usize = 4 << 20;
 /// A longer page is sent as several arguments.
 const ARGUMENT_BYTES_MAX: usize = 32 << 20;
-/// A key is compared at the end only if it lives at least so much longer, since the clocks of nodes differ.
+/// The final comparison covers only keys that live at least this much longer, because the nodes' clocks differ.
 const MARGIN_MS: u64 = 10_000;
 
 const START_OVER: &str = "empty it with FLUSHALL and restore again";
 
-/// What the thread that reads the backup has come to.
+/// A message from the thread that reads the backup.
 enum Read {
     Functions(Bytes),
     Ordered(OrderedPiece, usize),
@@ -77,7 +77,7 @@ pub(super) async fn restore(
     let since_ms = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .map_or(0, |since| since.as_millis() as u64);
-    // On a thread of its own, so that a pipe that stalls does not hold up the pages under way.
+    // Read on another thread, so that a stalled pipe does not delay the pages in flight.
     let (sender, mut receiver) = mpsc::channel(1);
     std::thread::spawn(move || {
         if let Err(refusal) = read(file, since_ms, &sender) {
@@ -89,14 +89,14 @@ pub(super) async fn restore(
         None => Err(about(path, "reading has stopped")),
     };
     let first = next().await?;
-    // B2: a client that repeats an old write meanwhile must not change what is being restored.
+    // Invalidate all sessions, so that a client that retries an old write cannot change the restored data (B2).
     forget_sessions(cluster).await?;
     let written = async {
         let mut report = load_all(cluster, first, next, rate).await?;
         if let Some(wanted) = &report.ordered {
             ordered::finish(cluster, wanted).await?;
         }
-        // B2: from a pipe, the backup may have writes of sessions that were opened after the restore began.
+        // Invalidate sessions again: a piped backup may contain writes of sessions opened after the restore began (B2).
         forget_sessions(cluster).await?;
         report.found = Some(compare(cluster, &report.contents, since_ms).await?);
         Ok(report)
@@ -134,7 +134,7 @@ async fn load_all(
     mut next: impl AsyncFnMut() -> Result<Read, Failure>,
     rate: Option<u64>,
 ) -> Result<Report, Failure> {
-    let (mut pace, mut under_way, mut keys) = (Pace::new("restore", rate), UnderWay::default(), 0);
+    let (mut pace, mut in_flight, mut keys) = (Pace::new("restore", rate), InFlight::default(), 0);
     loop {
         let (records, page) = match read {
             Read::Page(records, page) => (records, page),
@@ -145,39 +145,39 @@ async fn load_all(
             }
             Read::Ordered(piece, bytes) => {
                 ordered::prepare(cluster, &piece).await?;
-                under_way.admit(PAGES_MAX - 1, bytes, &mut pace).await?;
+                in_flight.admit(PAGES_MAX - 1, bytes, &mut pace).await?;
                 let cluster = cluster.clone();
-                under_way
+                in_flight
                     .loads
                     .spawn(async move { ordered::load(&cluster, piece).await.map(|()| bytes) });
                 read = next().await?;
                 continue;
             }
             Read::End(report) => {
-                under_way.wait(0, 0).await?;
+                in_flight.wait(0, 0).await?;
                 return Ok(*report);
             }
         };
         if let Some(first) = records.first() {
-            // Pages take effect in any order, so one that goes on with a collection waits for those before it.
+            // Pages take effect in any order, so a page that continues a collection waits for all earlier ones.
             let pages_max = if first.is_first { PAGES_MAX - 1 } else { 0 };
-            under_way.admit(pages_max, page.len(), &mut pace).await?;
+            in_flight.admit(pages_max, page.len(), &mut pace).await?;
             keys += records.iter().filter(|record| record.is_first).count() as u64;
             pace.show_at(slot_of_record(first), keys);
-            under_way.loads.spawn(load(cluster.clone(), records, page));
+            in_flight.loads.spawn(load(cluster.clone(), records, page));
         }
         read = next().await?;
     }
 }
 
 #[derive(Default)]
-struct UnderWay {
+struct InFlight {
     loads: JoinSet<Result<usize, Failure>>,
     bytes: usize,
 }
 
-impl UnderWay {
-    /// Waits until a page of so many bytes may go, beside at most `others`, and counts it.
+impl InFlight {
+    /// Waits until at most `others` pages are in flight and the limits allow `bytes` more, then accounts for them.
     async fn admit(&mut self, others: usize, bytes: usize, pace: &mut Pace) -> Result<(), Failure> {
         self.wait(others, BYTES_MAX.saturating_sub(bytes)).await?;
         if let Some(pause) = pace.pause() {
@@ -188,7 +188,7 @@ impl UnderWay {
         Ok(())
     }
 
-    /// Waits until no more than this is under way.
+    /// Waits until at most this many pages and bytes are in flight.
     async fn wait(&mut self, pages: usize, bytes: usize) -> Result<(), Failure> {
         while (self.loads.len() > pages || self.bytes > bytes)
             && let Some(ended) = self.loads.join_next().await
@@ -217,7 +217,8 @@ async fn load(cluster: Cluster, records: Vec<Record>, page: Bytes) -> Result<usi
     Ok(page.len())
 }
 
-/// Pages are checked before they are sent, so a node that cannot read one is older than what it holds.
+/// Rewords the error for malformed records. Pages are verified before they are sent, so the node must be too old for
+/// them.
 fn or_too_new(mut failure: Failure) -> Failure {
     if failure.message.contains("the records are malformed") {
         failure.message =
@@ -226,9 +227,10 @@ fn or_too_new(mut failure: Failure) -> Failure {
     failure
 }
 
-/// Has every shard forget all sessions. Each says where it ends, and one that is split off later inherits what is forgotten.
+/// Makes every shard forget all sessions. Each shard replies with the slot at which it ends. A shard that is split off
+/// later inherits the effect.
 async fn forget_sessions(cluster: &Cluster) -> Result<(), Failure> {
-    // Like a read, it can be repeated without a session.
+    // The command is idempotent, so it is retried like a read, without a session.
     let forget = |slot| Command::read("QUORATE").arg("RESTORE").arg("FORGET").slot(slot);
     let mut slot = 0;
     while slot < SLOTS {
@@ -238,9 +240,9 @@ async fn forget_sessions(cluster: &Cluster) -> Result<(), Failure> {
         };
     }
     let first = View::open(cluster, DATABASES_SLOT, None).await?;
-    let apart = first.apart;
+    let dedicated = first.dedicated;
     first.close(cluster).await;
-    for database in apart.databases() {
+    for database in dedicated.databases() {
         let (command, again) = (
             with(forget(DATABASES_SLOT), "DATABASE", Some(database)),
             Unsplittable::Database(database).slot(),

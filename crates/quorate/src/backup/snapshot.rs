@@ -1,4 +1,5 @@
-//! Keeps the keys of one moment for an export, which could not take back what it has sent if a view were lost.
+//! Spools a point-in-time snapshot to a temporary file for `export --snapshot`. The export cannot read the views
+//! directly, because it could not retract what it has sent if one were lost.
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, Write as _};

@@ -1,4 +1,5 @@
-//! Takes a backup.
+//! Takes a backup: writes the users, function libraries, ordered keys and all shards to a `Destination`, and rolls back
+//! whatever has to be read again.
 
 use std::io;
 
@@ -37,7 +38,7 @@ pub(super) async fn take(
             }
             Event::Lost => {
                 (writer, lost) = (kept, lost + 1);
-                to.take_back()
+                to.roll_back()
             }
         };
         written.map_err(failed)
@@ -58,7 +59,7 @@ pub(super) async fn take(
             }
             Step::Lost => {
                 (writer, lost) = (kept, lost + 1);
-                to.take_back()
+                to.roll_back()
             }
         };
         if let Err(error) = written {

@@ -1,4 +1,4 @@
-//! The format: its bytes stay, and whatever is not a whole backup is refused.
+//! Tests that the backup format is stable, and that incomplete or damaged backups are refused.
 
 use bytes::Bytes;
 use quorate_proto::ordered::{Column, OrderedPiece};
@@ -205,7 +205,7 @@ fn the_digest_depends_on_the_keys_and_not_on_shards_or_records() {
     }
 }
 
-/// The checksums are made anew, so that the damage reaches what lies behind them.
+/// The checksums are recomputed, so that the damage reaches the decoder.
 #[test]
 fn pages_with_random_damage_are_refused_or_have_other_contents() {
     let (mut random, sample) = (Rng::new(21), sample());

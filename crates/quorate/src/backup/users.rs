@@ -1,4 +1,4 @@
-//! Reads the users for a backup, and restores them. Only nodes look into the bytes.
+//! Backs up and restores the ACL users. Their dump is opaque to this program: only nodes parse it.
 
 use bytes::Bytes;
 use quorate_client::Command;
@@ -20,13 +20,13 @@ pub(super) async fn dump(cluster: &Cluster) -> Result<Bytes, Failure> {
     }
 }
 
-/// Restores them in one change, and prints their names.
+/// Restores the users atomically, and prints their names.
 pub(super) async fn restore(dump: &[u8], existing: Option<Existing>, common: &Common) -> Result<(), Failure> {
     let step = match existing {
         None | Some(Existing::Keep) => "ADD",
         Some(Existing::Replace) => "REPLACE",
     };
-    // It is not repeated, since it may have changed the login that it runs under.
+    // Do not retry: the command may have changed the login under which it runs.
     let command = Command::plain("QUORATE").arg("USERS").arg(step).arg(dump);
     let names = text_of(&Cluster::connect(&common.target).await?.ask(&command).await?);
     let names = Vec::from_iter(names.lines());

@@ -1,4 +1,4 @@
-//! Views of shards, which the nodes keep while a backup reads them.
+//! Views: consistent read-only snapshots of shards, which the nodes keep open while a backup reads them.
 
 use quorate_client::Command;
 use quorate_client::resp::Reply;
@@ -12,14 +12,14 @@ use crate::kv::unexpected;
 pub(super) struct View {
     pub(super) number: i64,
     pub(super) moment: Moment,
-    /// The databases that had left the shard for shards of their own.
-    pub(super) apart: UnsplittableSet,
-    /// The store that keeps it, if that is known. Otherwise it is looked for at the shard's leader.
+    /// The databases that had moved from this shard to dedicated shards.
+    pub(super) dedicated: UnsplittableSet,
+    /// The store that keeps the view, if known. Otherwise requests go to the shard's leader.
     store: Option<i64>,
 }
 
 impl View {
-    /// Reads the reply that has opened it.
+    /// Parses the reply to the command that opened the view.
     pub(super) fn of(reply: &Reply) -> Result<Self, Failure> {
         let Reply::Array(items) = reply else {
             return Err(unexpected(reply));
@@ -27,21 +27,22 @@ impl View {
         let [Reply::Int(number), Reply::Bulk(moment), rest @ ..] = items.as_slice() else {
             return Err(unexpected(reply));
         };
-        let (apart, store) = match *rest {
+        let (dedicated, store) = match *rest {
             [] => (0, None),
-            [Reply::Int(apart), Reply::Int(store)] => (apart as u16, Some(store)),
+            [Reply::Int(dedicated), Reply::Int(store)] => (dedicated as u16, Some(store)),
             _ => return Err(unexpected(reply)),
         };
-        let moment = decode_moment(&moment.clone().into()).map_err(|error| unsound(error.to_string()))?;
+        let moment =
+            decode_moment(&moment.clone().into()).map_err(|error| inconsistent(error.to_string()))?;
         Ok(Self {
             number: *number,
             moment,
-            apart: UnsplittableSet(apart),
+            dedicated: UnsplittableSet(dedicated),
             store,
         })
     }
 
-    /// Opens one of a shard from a slot on, or of a database's own shard.
+    /// Opens a view of a shard from `slot` on, or of the dedicated shard of `database`.
     pub(super) async fn open(cluster: &Cluster, slot: u16, database: Option<u8>) -> Result<Self, Failure> {
         Self::of(
             &cluster
@@ -50,7 +51,7 @@ impl View {
         )
     }
 
-    /// Opens one of every shard, all at one moment and in the order of their spans. `None` if the cluster has no coordinator.
+    /// Opens views of all shards at one moment, ordered by span. `None` if the cluster has no coordinator.
     pub(super) async fn open_all(cluster: &Cluster) -> Result<Option<Vec<Self>>, Failure> {
         match cluster.ask(&command("MOMENT", 0)).await {
             Ok(Reply::Array(items)) => {
@@ -61,7 +62,8 @@ impl View {
             Ok(other) => Err(unexpected(&other)),
             Err(failure) if failure.message.contains("usage: QUORATE BACKUP") => Ok(None),
             Err(failure) => match cluster.ask(&command("COORDINATOR", 0)).await {
-                // Only the controller can make one, and its loss is a good reason for a backup.
+                // Only the controller can create a coordinator, and losing the controller is a good reason to take a
+                // backup.
                 Ok(Reply::Int(0)) => {
                     eprintln!(
                         "quorate: the node knows of no coordinator, and none was made; the shards are not of one moment"
@@ -80,7 +82,7 @@ impl View {
         }
     }
 
-    /// Nil if the view is lost.
+    /// Sends a subcommand for this view. The reply is nil if the view was lost.
     pub(super) async fn ask(
         &self,
         cluster: &Cluster,
@@ -101,7 +103,7 @@ impl View {
     }
 
     pub(super) async fn close(self, cluster: &Cluster) {
-        // If this fails, the node lets the view go by itself.
+        // If this fails, the node releases the view after a timeout.
         let _ = self.ask(cluster, "CLOSE", None).await;
     }
 }
@@ -118,6 +120,6 @@ pub(super) fn with(command: Command, option: &str, value: Option<impl ToString>)
     }
 }
 
-pub(super) fn unsound(why: String) -> Failure {
-    Failure::new(format!("what the cluster has sent makes no backup: {why}"))
+pub(super) fn inconsistent(why: String) -> Failure {
+    Failure::new(format!("the cluster sent inconsistent backup data: {why}"))
 }

@@ -1,7 +1,8 @@
-//! Reads all shards in the order of their slots, each from one view (B1).
+//! Reads all shards in slot order, each from one view, which is a snapshot that a node keeps open (B1).
 //!
-//! It needs no map of the shards: each view says what it has. A view is lost with the node that keeps it. Then all that were
-//! opened with it are read anew. A database that has a shard of its own counts as a part of the first shard.
+//! No map of the shards is needed, because each view reports its span. If a node fails, its views are lost, and all
+//! views that were opened together with them are read again. A database with a dedicated shard counts as part of the
+//! first shard.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -15,13 +16,13 @@ use quorate_store::kv::backup;
 use super::cluster::Cluster;
 use super::contents::Contents;
 use super::pace::Pace;
-use super::views::{View, unsound};
+use super::views::{View, inconsistent};
 use crate::cli::Failure;
 use crate::kv::unexpected;
 
 /// How often the same views may be lost before the walk fails.
 pub(super) const LOSSES_MAX: u32 = 10;
-/// Views that wait are asked for so often. Nodes let one go after a minute.
+/// The interval of keep-alives for open views. Nodes release an unused view after a minute.
 pub(super) const KEEP_EVERY: Duration = Duration::from_secs(10);
 
 /// When the views are opened.
@@ -29,19 +30,20 @@ pub(super) const KEEP_EVERY: Duration = Duration::from_secs(10);
 pub(super) enum Timing {
     /// All at one moment.
     OneMoment,
-    /// The same, if the cluster can have a coordinator. If not, it has no transactions over shards to tear.
+    /// All at one moment if the cluster can have a coordinator. Otherwise it has no cross-shard transactions, and
+    /// shards are read one by one.
     OneMomentIfKnown,
-    /// Each when its turn has come.
+    /// Each just before its shard is read.
     ShardByShard,
 }
 
-/// What a walk has come to.
+/// An event of a walk.
 pub(super) enum Step {
     Shard(Moment),
     Page(Bytes),
-    /// All that has come is final.
+    /// Everything so far is final.
     Final,
-    /// All that has come and is not final is void.
+    /// Everything since the last `Final` must be discarded.
     Lost,
 }
 
@@ -49,13 +51,13 @@ pub(super) struct Walk<'a> {
     cluster: &'a Cluster,
     pace: Pace,
     pub(super) timing: Timing,
-    /// What has come, without what was lost.
+    /// The contents read so far, without those that were discarded.
     pub(super) contents: Contents,
-    /// What is final of it.
+    /// The contents as of the last `Final`.
     before: Contents,
-    /// Those that are open, in the order in which they are read.
+    /// The open views, in the order in which they are read.
     views: VecDeque<View>,
-    /// How many pages of the first one have come.
+    /// The number of pages read from the first view.
     pages: u64,
     kept: Instant,
     losses: u32,
@@ -76,7 +78,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// `None` behind the last shard.
+    /// Returns the next event, or `None` after the last shard.
     pub(super) async fn next(&mut self) -> Result<Option<Step>, Failure> {
         if self.views.is_empty() {
             if self.contents.next_slot() == SLOTS {
@@ -89,14 +91,16 @@ impl<'a> Walk<'a> {
         }
         while let Some(shard) = self.views.iter().find(|view| view.moment.span.has_hash_slots()) {
             if self.contents.shards.last() != Some(&shard.moment) {
-                self.contents.begin_shard(shard.moment.clone()).map_err(unsound)?;
+                self.contents
+                    .begin_shard(shard.moment.clone())
+                    .map_err(inconsistent)?;
                 return Ok(Some(Step::Shard(shard.moment.clone())));
             }
             match self.page().await? {
                 Reply::Bulk(page) => {
                     let page = Bytes::from(page);
-                    let records = backup::decode(&page).map_err(unsound)?;
-                    self.contents.add(&records).map_err(unsound)?;
+                    let records = backup::decode(&page).map_err(inconsistent)?;
+                    self.contents.add(&records).map_err(inconsistent)?;
                     self.pace.count(page.len());
                     self.pace.show(&self.contents);
                     self.pages += 1;
@@ -108,24 +112,28 @@ impl<'a> Walk<'a> {
             }
         }
         if self.timing != Timing::ShardByShard {
-            self.contents.end().map_err(unsound)?;
+            self.contents.end().map_err(inconsistent)?;
         }
         (self.before, self.losses) = (self.contents.clone(), 0);
         Ok(Some(Step::Final))
     }
 
-    /// Returns false if a database lacks its view, because the node has not heard of its shard yet.
+    /// Opens the next views. Returns false if one is missing because the node does not know a database's dedicated
+    /// shard yet.
     async fn open(&mut self) -> Result<bool, Failure> {
         self.kept = Instant::now();
         if self.timing != Timing::ShardByShard
             && let Some(all) = View::open_all(self.cluster).await?
         {
-            let apart = Vec::from_iter(all.iter().filter_map(|view| view.moment.span.database()));
-            let has_all = all
-                .first()
-                .is_some_and(|first| first.apart.databases().all(|database| apart.contains(&database)));
+            let dedicated = Vec::from_iter(all.iter().filter_map(|view| view.moment.span.database()));
+            let has_all = all.first().is_some_and(|first| {
+                first
+                    .dedicated
+                    .databases()
+                    .all(|database| dedicated.contains(&database))
+            });
             self.views = all.into();
-            self.views.rotate_right(apart.len());
+            self.views.rotate_right(dedicated.len());
             return Ok(has_all);
         }
         if self.timing == Timing::OneMoment {
@@ -135,7 +143,7 @@ impl<'a> Walk<'a> {
         }
         self.timing = Timing::ShardByShard;
         let shard = View::open(self.cluster, self.contents.next_slot(), None).await?;
-        for database in shard.apart.databases() {
+        for database in shard.dedicated.databases() {
             self.views
                 .push_back(View::open(self.cluster, DATABASES_SLOT, Some(database)).await?);
         }

@@ -37,7 +37,7 @@ pub(super) struct Conn {
     /// The number of the node in the slot map.
     pub(super) node: usize,
     /// Oldest first, which is the order of the replies.
-    pub(super) under_way: VecDeque<Op>,
+    pub(super) in_flight: VecDeque<Op>,
     /// When the client last added commands to `out`. Used for the timeout.
     pub(super) sent_at: Instant,
     pub(super) out: Vec<u8>,
@@ -48,8 +48,8 @@ pub(super) struct Conn {
     end: usize,
 }
 
-/// Starts to connect; a failure appears at the first read. If there is a handshake, a login or a database, it waits for
-/// them.
+/// Starts a non-blocking connect, whose failure appears at the first read. Blocks instead if TLS, a login or a database
+/// is needed.
 pub(super) fn connect(
     addr: SocketAddr,
     endpoint: &Endpoint,
@@ -83,7 +83,7 @@ impl Conn {
             stream,
             client,
             node,
-            under_way: VecDeque::new(),
+            in_flight: VecDeque::new(),
             sent_at: Instant::now(),
             out: Vec::new(),
             written: 0,
@@ -127,14 +127,14 @@ impl Conn {
                 self.buf.resize(self.buf.len() * 2, 0);
             }
         }
-        let room = self.buf.len() - self.end;
+        let free = self.buf.len() - self.end;
         loop {
             return match self.stream.read(&mut self.buf[self.end..]) {
                 Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
                 Ok(n) => {
                     self.end += n;
                     // A short read has emptied the socket (epoll(7)), so no further read is needed.
-                    Ok(n == room)
+                    Ok(n == free)
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
                 Err(error) if error.kind() == io::ErrorKind::NotConnected => Ok(false),
@@ -155,7 +155,7 @@ impl Conn {
             Ok(Some((reply, len))) => {
                 self.begin += len;
                 let op = self
-                    .under_way
+                    .in_flight
                     .pop_front()
                     .ok_or_else(|| bad("a reply without a command"))?;
                 Ok(Some((op, reply)))

@@ -110,7 +110,7 @@ pub(super) struct Plan {
     pub(super) read_share: f64,
     pub(super) key_type: Type,
     pub(super) keys: u64,
-    /// The elements of all keys together; a string counts as one.
+    /// The total number of elements in all keys, where a string counts as one. A "place" is an index below this.
     pub(super) places: u64,
     pub(super) timeout: Duration,
     pub(super) seed: u64,

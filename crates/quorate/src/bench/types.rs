@@ -47,7 +47,8 @@ impl Type {
         }
     }
 
-    /// Lists would only grow, and sets stop changing, if no write took elements away.
+    /// Sends a write. With `may_remove` it removes an element, since lists would otherwise only grow and sets stop
+    /// changing.
     pub(super) fn write(self, of: &Operands<'_>, may_remove: bool, send: impl FnOnce(&[&[u8]])) {
         match self {
             Self::String => send(&[b"SET", of.key, of.value]),

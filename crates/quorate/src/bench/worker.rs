@@ -29,7 +29,7 @@ use crate::client::slots::{SlotMap, parse_moved};
 /// How long a client pauses after an error, so that it does not flood a server that has problems.
 const BACKOFF: Duration = Duration::from_millis(5);
 /// How often timeouts are checked.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const TIMEOUT_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A client, its connections and its current batch.
 struct Client {
@@ -145,7 +145,8 @@ impl Worker {
         (self.stats, self.recorder.map(Recorder::finish))
     }
 
-    /// A handshake or a login stops the whole thread. Later, that would count as latency of all its clients.
+    /// Opens all connections before the load starts. A handshake or login blocks the whole thread, which would
+    /// otherwise count as latency for all its clients.
     fn connect_to_leaders(&mut self) {
         if self.map.node_of(&self.plan.key(0)).is_none() {
             return;
@@ -163,9 +164,9 @@ impl Worker {
             self.next_batch(phase, client, begin);
         }
         let mut events = Events::with_capacity(1024);
-        let mut look_at = begin + LOOK_EVERY;
+        let mut check_at = begin + TIMEOUT_CHECK_INTERVAL;
         while self.active > 0 {
-            let wake = self.paused.front().map_or(look_at, |(at, _)| look_at.min(*at));
+            let wake = self.paused.front().map_or(check_at, |(at, _)| check_at.min(*at));
             if let Err(error) = self
                 .poll
                 .poll(&mut events, Some(wake.saturating_duration_since(Instant::now())))
@@ -184,8 +185,8 @@ impl Worker {
                 self.paused.pop_front();
                 self.next_batch(phase, client, now);
             }
-            if now >= look_at {
-                look_at = now + LOOK_EVERY;
+            if now >= check_at {
+                check_at = now + TIMEOUT_CHECK_INTERVAL;
                 self.check_timeouts(phase, now);
             }
         }
@@ -411,7 +412,7 @@ impl Worker {
             }
         }
         conn.sent_at = now;
-        conn.under_way.push_back(op);
+        conn.in_flight.push_back(op);
     }
 
     /// The client's connection to the node. Opens one if necessary.
@@ -464,7 +465,7 @@ impl Worker {
         let (client, node) = (conn.client, conn.node);
         self.clients[client].conns[node] = None;
         self.free.push(index);
-        let ops: Vec<Op> = conn.under_way.into_iter().collect();
+        let ops: Vec<Op> = conn.in_flight.into_iter().collect();
         self.clients[client].outstanding -= ops.len();
         self.fail(phase, client, node, error, &ops);
     }
@@ -491,7 +492,7 @@ impl Worker {
     fn check_timeouts(&mut self, phase: &Phase, now: Instant) {
         for index in 0..self.conns.len() {
             let late = |conn: &mut Box<Conn>| {
-                !conn.under_way.is_empty() && now.saturating_duration_since(conn.sent_at) > self.plan.timeout
+                !conn.in_flight.is_empty() && now.saturating_duration_since(conn.sent_at) > self.plan.timeout
             };
             let Some(conn) = self.conns[index].take_if(late) else {
                 continue;

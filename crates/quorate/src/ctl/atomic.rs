@@ -1,10 +1,10 @@
-//! `ctl atomic`.
+//! `ctl atomic`: shows or sets whether commands over several slots are atomic.
 
 use std::collections::BTreeSet;
 
 use serde_json::json;
 
-use super::rows::{request, said_by_stores, send};
+use super::rows::{ask_all_stores, request, send};
 use super::table::named;
 use super::wait::Waiting;
 use crate::cli::Failure;
@@ -33,7 +33,7 @@ pub(super) fn run(target: &Target, state: Option<&str>, json: bool) -> Result<()
 fn await_stores(target: &Target, state: &str) -> Result<(), Failure> {
     let mut waiting = Waiting::up_to(PATIENCE_S);
     loop {
-        let said = said_by_stores(target, "ATOMIC")?.into_iter();
+        let said = ask_all_stores(target, "ATOMIC")?.into_iter();
         let behind: BTreeSet<u64> = said
             .filter_map(|(store, said)| (said != state).then_some(store))
             .collect();

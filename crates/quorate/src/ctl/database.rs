@@ -1,4 +1,4 @@
-//! `ctl database`: where the databases lie, what they hold, and what clients call them.
+//! `ctl database`: which shard stores each database, how many keys it has, and under which number clients select it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use quorate_request::Unsplittable;
 use quorate_store::kv::{DATABASES, DATABASES_SLOT};
 use serde_json::{Map, Value, json};
 
-use super::rows::{Fields as _, Row, print_json, request, said_by_stores};
+use super::rows::{Fields as _, Row, ask_all_stores, print_json, request};
 use super::table::{self, Format, Line, cell, list, named};
 use crate::cli::Failure;
 use crate::client::Reply;
@@ -17,7 +17,7 @@ const COLUMNS: &[&str] = &[
 ];
 
 /// Gives a database a shard of its own, and prints it.
-pub(super) fn set_apart(target: &Target, database: u8, format: Format) -> Result<(), Failure> {
+pub(super) fn give_own_shard(target: &Target, database: u8, format: Format) -> Result<(), Failure> {
     request(target, &["SPLIT", "DATABASE", &database.to_string()])?;
     if super::split::await_shard(target, |map| own_shard(map, database)).is_none() {
         eprintln!("quorate: database {database} has its shard, which is listed once it has reported");
@@ -114,7 +114,7 @@ fn count(keyspace: &str, database: u8, field: &str) -> Option<u64> {
 /// The stores that answer, by the database that their clients call 0.
 fn stores_by_first_database(target: &Target) -> Result<BTreeMap<u8, BTreeSet<u64>>, Failure> {
     let mut stores: BTreeMap<u8, BTreeSet<u64>> = BTreeMap::new();
-    for (store, mode) in said_by_stores(target, "MODE")? {
+    for (store, mode) in ask_all_stores(target, "MODE")? {
         stores
             .entry(u8::from(mode == "single"))
             .or_default()

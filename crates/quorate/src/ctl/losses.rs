@@ -1,7 +1,7 @@
-//! Tells somebody whose data is at stake what a recovery does, for `ctl recover` and `debug recover`.
+//! The report of what a recovery loses, for `ctl recover` and `debug recover`.
 //!
-//! What the survivors know is a lower bound of the loss (docs/adr/0006). So no sentence here says that nothing is lost, or
-//! how much at most.
+//! The surviving replicas know only a lower bound of the loss (docs/adr/0006). So the report never claims that nothing
+//! is lost, and never gives an upper bound.
 
 use std::collections::BTreeSet;
 
@@ -16,31 +16,31 @@ pub(crate) struct Loss {
     /// Its slots or keys. The controller's shard has none.
     pub(crate) range: Option<String>,
     pub(crate) fate: Fate,
-    /// A further cell.
+    /// An extra column: its heading and its value.
     pub(crate) more: (&'static str, String),
 }
 
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Fate {
-    /// No replica can go on, for this reason.
+    /// No replica can continue, for this reason.
     Stuck(String),
-    /// No replica is left. With a store, the shard begins again there.
+    /// No replica is left. If a store is given, the shard is recreated there, empty.
     Gone(Option<u64>),
     GoesOn {
         store: u64,
-        /// Up to this index its log is known to be the shard's.
+        /// The replica's log is known to be committed up to this index.
         committed: u64,
         last: u64,
-        /// Entries that a leader has spoken of and the replica does not have.
+        /// The number of entries that a leader is known to have had and this replica lacks.
         lacks: u64,
-        /// The members changed while it was away.
+        /// Whether the replica missed a membership change.
         has_missed_changes: bool,
     },
     /// The operator has chosen other shards.
     LeftOut,
 }
 
-/// What is said of shards, from the worst to the best. Each but the last has a line in the summary.
+/// The summary line for each severity, worst first. The last severity has none.
 const GRADES: [&str; 7] = [
     "CANNOT BE RECOVERED",
     "ALL DATA IS LOST; only --create-empty lets these serve again",

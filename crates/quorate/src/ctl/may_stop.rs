@@ -91,7 +91,7 @@ fn reasons(answer: &Row) -> Vec<String> {
     lines.chain(problems).collect()
 }
 
-/// Uses a connection to that very node, because a client of the cluster would turn to another one after a failure.
+/// Asks the node over a direct connection, because the client library would fail over to another node.
 fn ask(target: &Target, args: &MayStop) -> Result<Row, Failure> {
     let store = args.store.as_ref().map(|name| name.id(target)).transpose()?;
     let address = match store {

@@ -5,7 +5,7 @@ use clap::Args;
 use super::rows::{Fields as _, Row, print_json, rows, shard_map, unknown_slots};
 use super::shortage;
 use super::table::{self, Format, Line, cell, counted, list, size};
-use super::wait::{Waiting, is_watched};
+use super::wait::{Waiting, is_interactive};
 use crate::cli::Failure;
 use crate::kv::Target;
 
@@ -26,8 +26,8 @@ impl Follow {
     pub(super) const NEVER: Self = Self { wait: Some(0) };
 
     pub(super) fn run(self, target: &Target, format: Format) -> Result<(), Failure> {
-        let is_watched = is_watched() && format != Format::Json;
-        let seconds = self.wait.unwrap_or(if is_watched { WATCHED_S } else { 0 });
+        let is_interactive = is_interactive() && format != Format::Json;
+        let seconds = self.wait.unwrap_or(if is_interactive { WATCHED_S } else { 0 });
         if seconds == 0 {
             return Ok(());
         }
@@ -97,7 +97,7 @@ fn line(row: &Row) -> Line {
     ]
 }
 
-/// How many of the new stores have all of the data.
+/// A progress bar of how many of the new stores have all of the data.
 fn bar(ready: usize, all: usize) -> String {
     match (BAR * ready).checked_div(all) {
         Some(done) => format!("[{:.<BAR$}] {ready}/{all}", "#".repeat(done)),

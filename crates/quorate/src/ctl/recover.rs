@@ -1,4 +1,4 @@
-//! `ctl recover`: lets shards that lost their majority for ever go on with what is left.
+//! `ctl recover`: forces shards that have permanently lost their majority to continue with a surviving replica.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use super::losses::{Fate, Loss, Report};
 use super::rows::{self, Fields as _, Row, ids, request, rows};
 use super::store_name::StoreName;
 use super::table::{Format, cell, counted, list, named, subject, time};
-use super::wait::{Wait, Waiting, is_busy, is_watched};
+use super::wait::{Wait, Waiting, is_busy, is_interactive};
 use crate::cli::{FAILED, Failure};
 use crate::kv::Target;
 
@@ -112,7 +112,8 @@ pub(super) fn run(target: &Target, args: &Recover, format: Format) -> Result<(),
     Ok(())
 }
 
-/// Tries again while the controller has not heard enough. It needs ten seconds after a start or an election.
+/// Runs the recovery, retrying while the controller has too little information. It needs ten seconds after a start or
+/// an election.
 fn patiently(target: &Target, args: &Recover, lost: &BTreeSet<u64>) -> Result<Vec<Row>, Failure> {
     let mut waiting = Waiting::up_to(args.wait.seconds);
     waiting.tell(
@@ -126,11 +127,11 @@ fn patiently(target: &Target, args: &Recover, lost: &BTreeSet<u64>) -> Result<Ve
         };
         let says = |what: &str| failure.message.contains(what);
         let stores = || rows(target, &["REGISTRY"]).unwrap_or_default();
-        let (mut is_passing, mut advice) = (is_busy(&failure), None);
+        let (mut is_transient, mut advice) = (is_busy(&failure), None);
         if says("is silent") {
             let down = &rows::down(&stores()) - lost;
-            is_passing = down.is_empty();
-            advice = (!is_passing).then(|| subject("store", &down, "is down", "are down"));
+            is_transient = down.is_empty();
+            advice = (!is_transient).then(|| subject("store", &down, "is down", "are down"));
         } else if says("is alive") {
             let up = &ids(&stores(), "store", |row| row.text("state") == "up") & lost;
             advice = (!up.is_empty()).then(|| subject("store", &up, "is up", "are up"));
@@ -140,16 +141,16 @@ fn patiently(target: &Target, args: &Recover, lost: &BTreeSet<u64>) -> Result<Ve
                 "if the controller has lost its majority for good, use `quorate debug recover` first".into(),
             );
         }
-        if !is_passing || !waiting.goes_on() {
+        if !is_transient || !waiting.goes_on() {
             failure.message.extend(advice.map(|advice| format!("; {advice}")));
             return Err(failure);
         }
     }
 }
 
-/// For somebody who looks on. The shards go on whether or not this waits.
+/// Shows progress at a terminal until the shards serve again. They recover whether or not this waits.
 fn wait_for_leaders(target: &Target, shards: &BTreeSet<u64>, lost: &BTreeSet<u64>, wait: Wait) {
-    let mut waiting = Waiting::up_to(if is_watched() { wait.seconds } else { 0 });
+    let mut waiting = Waiting::up_to(if is_interactive() { wait.seconds } else { 0 });
     while waiting.goes_on() {
         let is_rid = |row: &Row| row.numbers("stores").is_disjoint(lost);
         let left = shards

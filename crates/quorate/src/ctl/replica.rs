@@ -108,7 +108,7 @@ struct Change {
 }
 
 impl Change {
-    /// Requests it, and waits until the shard is on the wanted stores and all of them vote.
+    /// Requests the change, and waits until the shard is on the wanted stores and all of them vote.
     fn make(&self, target: &Target, wait: Wait, json: bool) -> Result<(), Failure> {
         let shard = self.shard;
         let held = self.stores_by_node(target)?;

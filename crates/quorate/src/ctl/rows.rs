@@ -1,4 +1,4 @@
-//! Asks a node for lists and for changes, and reads the rows of its answers.
+//! Sends `QUORATE` subcommands for `ctl`, and reads the rows of their replies.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,8 @@ use crate::kv::{Effect, Target, ask, unexpected};
 
 pub(super) type Row = Map<String, Value>;
 
-/// Reads fields that may be missing: older nodes list fewer, and so does a node in the controller's place.
+/// Accessors for fields that may be missing: older nodes list fewer, as does a node that answers instead of the
+/// controller.
 pub(super) trait Fields {
     fn number(&self, name: &str) -> Option<u64>;
     fn numbers(&self, name: &str) -> BTreeSet<u64>;
@@ -97,11 +98,11 @@ pub(super) fn unknown_slots(shards: &[Row]) -> u64 {
     u64::from(SLOTS).saturating_sub(known.map(|(first, last)| last + 1 - first).sum())
 }
 
-/// The word with which each store that answers replies to a subcommand of `QUORATE`.
-pub(super) fn said_by_stores(target: &Target, subcommand: &str) -> Result<Vec<(u64, String)>, Failure> {
+/// Sends a subcommand of `QUORATE` to every store, and returns the one-word reply of each that answers.
+pub(super) fn ask_all_stores(target: &Target, subcommand: &str) -> Result<Vec<(u64, String)>, Failure> {
     let rows = Listing::stores(target)?.rows.into_iter().map(as_registered);
     let rows = Vec::from_iter(rows.filter(|row| row.text("service") != "removed"));
-    // The names are looked up side by side, so that several dead ones cost the time limit only once.
+    // Resolve all names concurrently, so that several dead ones cost only one timeout.
     let addresses = Vec::from_iter(rows.iter().map(|row| row.text("client").to_owned()));
     let resolved = quorate_client::plain::resolved_first(&addresses, target.timeout());
     let resolved = BTreeSet::from_iter(resolved.flatten());
@@ -124,14 +125,15 @@ pub(super) fn down(stores: &[Row]) -> BTreeSet<u64> {
     })
 }
 
-/// The stores whose replicas do not count. A lost store that was removed keeps its own until others take their place.
+/// The stores whose replicas do not count: down or removed. A lost store that was removed is still listed for its
+/// shards until its replicas are replaced.
 pub(super) fn absent(stores: &[Row]) -> BTreeSet<u64> {
     ids(stores, "store", |row| {
         row.text("state") == "down" || row.text("service") == "removed"
     })
 }
 
-/// The stores whose voter the leader cannot count on, though they are up: it is behind, silent or being rebuilt.
+/// The stores that are up, but whose voter is lagging, silent or being rebuilt.
 pub(super) fn behind(shard: &Row, absent: &BTreeSet<u64>) -> BTreeSet<u64> {
     &(&shard.numbers("pending") - &shard.numbers("learners")) - absent
 }
@@ -168,10 +170,10 @@ pub(super) fn shard_map(target: &Target) -> Vec<Row> {
     rows(target, &["MAP"]).unwrap_or_default()
 }
 
-/// A list of the controller or, if that does not answer, of the node itself.
+/// A list from the controller or, if that does not answer, from the node itself.
 pub(super) struct Listing {
     pub(super) rows: Vec<Row>,
-    /// Why the list is not the controller's.
+    /// The controller's error, if the list is the node's.
     pub(super) no_controller: Option<Failure>,
 }
 
@@ -230,13 +232,15 @@ pub(super) fn stores_of_node(target: &Target) -> Result<Vec<Row>, Failure> {
         .collect())
 }
 
-/// Adds the first members that have never started: shards count on them, but the controller does not list them.
+/// Adds the founding members that have never started. Shards count them as members, but the controller does not list
+/// them.
 pub(super) fn with_unregistered(target: &Target, mut registered: Vec<Row>) -> Vec<Row> {
     let known = ids(&registered, "store", |_| true);
     let is_unknown = |row: &Row| row.number("store").is_some_and(|id| !known.contains(&id));
     let others = stores_of_node(target).unwrap_or_default().into_iter();
     let mut others = Vec::from_iter(others.filter(is_unknown));
-    // Nor does it list their removal. That shows only in the config, where they begin in a group.
+    // The controller does not list their removal either. It shows only in the config, where they are in no group any
+    // more.
     if !known.is_empty()
         && !others.is_empty()
         && let Ok(config) = config(target, None)

@@ -8,7 +8,7 @@ use super::shortage::{Capacity, Yes};
 use super::store_name::StoreName;
 use super::stores;
 use super::table::{cell, size};
-use super::wait::{Wait, Waiting, is_busy, is_watched, retry_until_known};
+use super::wait::{Wait, Waiting, is_busy, is_interactive, retry_until_known};
 use crate::cli::Failure;
 use crate::kv::Target;
 
@@ -73,7 +73,7 @@ pub(super) fn remove(target: &Target, args: &Remove, json: bool) -> Result<(), F
     let mut waiting = Waiting::up_to(args.wait.seconds);
     let mut outcome = remove();
     while outcome.as_ref().is_err_and(is_busy) && waiting.goes_on() {
-        match is_watched()
+        match is_interactive()
             .then(|| stores::find(target, store).ok()?.number("shards"))
             .flatten()
         {

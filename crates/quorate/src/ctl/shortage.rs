@@ -9,7 +9,7 @@ use quorate_controller::replicas_for;
 
 use super::rows::{self, Fields as _, Row, down, rows};
 use super::table::{counted, subject};
-use super::wait::{LOOK, MAP_PATIENCE};
+use super::wait::{MAP_PATIENCE, POLL_INTERVAL};
 use crate::cli::Failure;
 use crate::kv::Target;
 
@@ -21,7 +21,7 @@ pub(super) struct Yes {
     yes: bool,
 }
 
-/// What decides how many replicas a shard can have.
+/// The numbers of stores and groups that limit how many replicas a shard can have.
 #[derive(Clone, Debug)]
 pub(super) struct Capacity {
     /// The wanted number of replicas of each shard.
@@ -53,7 +53,7 @@ impl Capacity {
             match rows(target, &["MAP", "FROM", "0", "1"]).ok()?.pop() {
                 Some(shard) => break shard,
                 None if Instant::now() >= deadline => return None,
-                None => std::thread::sleep(LOOK),
+                None => std::thread::sleep(POLL_INTERVAL),
             }
         };
         let replicas = shard.number("replicas-wanted")?;
@@ -165,7 +165,7 @@ impl Capacity {
                 .filter_map(|id| id.parse().ok())
                 .collect::<BTreeSet<u64>>()
         };
-        let judged: BTreeSet<u64> = match words.as_slice() {
+        let affected: BTreeSet<u64> = match words.as_slice() {
             ["JOIN", groups @ ..] => {
                 let joins = groups.iter().filter_map(|group| {
                     let (group, stores) = group.split_once('=')?;
@@ -196,7 +196,7 @@ impl Capacity {
             ["REBALANCE"] => then.groups.keys().copied().collect(),
             _ => BTreeSet::new(),
         };
-        let left = judged
+        let left = affected
             .into_iter()
             .map(|group| (then.stores_of(group).len(), group));
         let (left, group) = left.min().filter(|(left, _)| *left < self.replicas)?;
@@ -229,14 +229,15 @@ impl Capacity {
     }
 }
 
-/// The stores of a shard that vote and are absent.
+/// The number of a shard's voters that are on absent stores.
 fn silent_voters(shard: &Row, absent: &BTreeSet<u64>) -> usize {
     (&shard.numbers("stores") - &shard.numbers("learners"))
         .intersection(absent)
         .count()
 }
 
-/// Whether a shard can have the leader that was last reported. Nobody reports the end of a leader.
+/// Whether the last reported leader can still be leading. The loss of a leader is never reported, so it must be
+/// inferred.
 pub(super) fn has_leader(shard: &Row, absent: &BTreeSet<u64>) -> bool {
     let voters = shard
         .numbers("stores")
@@ -249,7 +250,7 @@ pub(super) fn has_leader(shard: &Row, absent: &BTreeSet<u64>) -> bool {
 }
 
 /// How many replicas a shard has and how many are wanted, if it has too few. Those on absent stores do not count, nor do
-/// those that are behind.
+/// lagging ones.
 pub(super) fn lack(shard: &Row, absent: &BTreeSet<u64>) -> Option<(u64, u64)> {
     let (has, wanted) = shard.number("replicas").zip(shard.number("replicas-wanted"))?;
     let has = has.saturating_sub((silent_voters(shard, absent) + rows::behind(shard, absent).len()) as u64);
@@ -275,7 +276,8 @@ fn lacking(shards: &[Row], absent: &BTreeSet<u64>) -> Option<String> {
     Some(told.collect::<Vec<_>>().join(", "))
 }
 
-/// `8 shards and the controller have`. As on the page, only those with keys count as shards.
+/// Formats a subject such as `8 shards and the controller have`. As on the status page, the controller does not count
+/// as a shard.
 fn have(shards: &[&Row]) -> String {
     match shards.iter().filter(|row| row.number("shard") != Some(0)).count() {
         0 => "the controller has".to_owned(),

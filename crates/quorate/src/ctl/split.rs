@@ -1,4 +1,4 @@
-//! `ctl split`.
+//! `ctl split`: splits a shard, and waits until the new one is listed.
 
 use quorate_request::KeySpace;
 use serde_json::json;

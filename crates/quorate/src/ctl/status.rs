@@ -14,19 +14,20 @@ use crate::cli::Failure;
 use crate::client::Reply;
 use crate::kv::{Target, text_of};
 
-/// With three lines above them and the verdict below, these make ten.
+/// The most problems and warnings in the short format. With the summary and the verdict, that makes ten lines.
 const FINDINGS_MAX: usize = 6;
-/// So many stores are asked at a time, each by a thread.
+/// The most stores that are queried concurrently, each on its own thread.
 const ASKED_AT_ONCE: usize = 64;
-/// Slots that a transaction over shards has held for longer are a problem, as for the alert and the status page.
+/// A cross-shard transaction that locks slots for longer is reported as a problem, as in the alert and on the status
+/// page.
 const HELD_MS_MAX: u64 = 10_000;
 
-/// What is known of the cluster.
+/// The collected state of the cluster.
 #[derive(Default)]
-struct Seen {
-    /// Stores and shards are as one node knows them, because the controller does not answer.
+struct ClusterStatus {
+    /// Whether stores and shards come from one node, because the controller does not answer.
     is_one_view: bool,
-    /// Without those that were removed.
+    /// The stores, except removed ones.
     stores: Vec<Row>,
     shards: Vec<Row>,
     down: BTreeSet<u64>,
@@ -35,7 +36,7 @@ struct Seen {
     moving: usize,
     shortage: Option<String>,
     zones: Risks,
-    /// What each store that is not down says of itself, or why it does not.
+    /// The answer or the error from each store that is not down.
     answers: BTreeMap<u64, Result<Answer, String>>,
 }
 
@@ -49,17 +50,17 @@ struct Answer {
     unconnected: BTreeSet<u64>,
     /// The shards whose replica there is being rebuilt, and cannot vote.
     rebuilding: BTreeSet<u64>,
-    /// The shards in which slots have been held there for too long.
+    /// The shards in which slots have been locked on this store for too long.
     held: BTreeSet<u64>,
 }
 
 /// The problems that `ctl status` would list.
 pub(super) fn problems(target: &Target) -> Result<Vec<String>, Failure> {
-    Ok(Seen::ask(target)?.problems())
+    Ok(ClusterStatus::ask(target)?.problems())
 }
 
 pub(super) fn run(target: &Target, format: Format) -> Result<(), Failure> {
-    let seen = Seen::ask(target)?;
+    let seen = ClusterStatus::ask(target)?;
     let problems = seen.problems();
     if format == Format::Json {
         let document = json!({
@@ -92,7 +93,7 @@ pub(super) fn run(target: &Target, format: Format) -> Result<(), Failure> {
     }
 }
 
-impl Seen {
+impl ClusterStatus {
     fn ask(target: &Target) -> Result<Self, Failure> {
         let of_node = rows::stores_of_node(target)?;
         let of_controller = |what: &str| rows(target, &[what]).ok();
@@ -110,7 +111,8 @@ impl Seen {
         };
         let mut stores = rows::with_unregistered(target, stores);
         let answers = Answer::ask_all(target, &stores);
-        // The controller notices a death only after ten seconds. Two who cannot reach a store are as good.
+        // The controller takes ten seconds to notice a dead store. Treat one as down if neither the node nor this
+        // program reaches it.
         let cut_off = rows::down(&of_node);
         let is_dead = |id: u64| cut_off.contains(&id) && answers.get(&id).is_some_and(Result::is_err);
         for row in stores
@@ -200,7 +202,7 @@ impl Seen {
         answers.flat_map(|answer| &answer.held).copied().collect()
     }
 
-    /// The worst comes first.
+    /// All problems, worst first.
     fn problems(&self) -> Vec<String> {
         let of = |noun: &str, ids: &BTreeSet<u64>, one: &str, several: &str, rest: &str| {
             (!ids.is_empty()).then(|| format!("{} {rest}", subject(noun, ids, one, several)))
@@ -267,7 +269,8 @@ impl Seen {
             .collect()
     }
 
-    /// For each setting the longest account: that of the node which has compared the most.
+    /// The settings on which nodes disagree. For each, takes the longest warning, which is from the node that compared
+    /// the most peers.
     fn disagreements(&self) -> Vec<String> {
         let lines = self
             .answers
@@ -414,7 +417,8 @@ fn without_address(warning: &str) -> (Option<u64>, &str) {
 }
 
 impl Answer {
-    /// Asks the stores that are not known to be absent, side by side, since each may take until the time limit.
+    /// Queries the stores that are not known to be absent. This is concurrent, since each query may run into the
+    /// timeout.
     fn ask_all(target: &Target, stores: &[Row]) -> BTreeMap<u64, Result<Self, String>> {
         let absent = rows::absent(stores);
         let mut answers = BTreeMap::new();
@@ -475,7 +479,7 @@ mod tests {
     use super::*;
 
     /// Each shard is on three stores in a row.
-    fn cluster(stores: u64, shards: u64) -> Seen {
+    fn cluster(stores: u64, shards: u64) -> ClusterStatus {
         let store = |id: u64| row(json!({"store": id, "state": "up", "free-bytes": (100 + id) << 30}));
         let shard = |at: u64| {
             let on = [0, 1, 2].map(|next| (at + next) % stores + 1);
@@ -484,11 +488,11 @@ mod tests {
                 "leader": on[0], "stores": on, "replicas": 3, "replicas-wanted": 3, "bytes": 1 << 20,
             }))
         };
-        Seen {
+        ClusterStatus {
             stores: (1..=stores).map(store).collect(),
             shards: (0..shards).map(shard).collect(),
             answers: (1..=stores).map(|id| (id, answer("0.2.0", &[]))).collect(),
-            ..Seen::default()
+            ..ClusterStatus::default()
         }
     }
 

@@ -55,7 +55,7 @@ fn store_at(address: &str, stores: &[Row]) -> Result<u64, Failure> {
         (None, _) => Err(Failure::new(format!(
             "no store has the address {address}; `quorate ctl stores` lists the addresses"
         ))),
-        // A node that has joined again with an empty directory.
+        // This happens when a node has rejoined with an empty directory, and so has a new id.
         _ => Err(Failure::new(format!(
             "{} have the address {address}; use the store's id instead",
             named("store", &found)

@@ -1,4 +1,4 @@
-//! `ctl stores`: the stores, and how they are.
+//! `ctl stores`: lists the stores and their health.
 
 use super::rows::{self, Fields as _, Listing, Row, as_registered, print_json, rows};
 use super::shortage;

@@ -1,4 +1,4 @@
-//! `ctl hotkeys` and `ctl slowlog`. The nodes have escaped the keys.
+//! `ctl hotkeys` and `ctl slowlog`. Keys in the replies are already escaped by the nodes.
 
 use std::time::UNIX_EPOCH;
 

@@ -10,9 +10,9 @@ use crate::cli::Failure;
 
 /// How long to wait until the controller's map shows a change.
 pub(super) const MAP_PATIENCE: Duration = Duration::from_secs(5);
-/// The pause between two looks at a change under way.
-pub(super) const LOOK: Duration = Duration::from_millis(200);
-/// What is over sooner shows no progress.
+/// The interval at which a change in progress is polled.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Waits that are shorter than this show no progress bar.
 const QUIET: Duration = Duration::from_secs(1);
 
 #[derive(Args, Clone, Copy, Debug)]
@@ -22,8 +22,8 @@ pub(super) struct Wait {
     pub(super) seconds: u64,
 }
 
-/// Whether somebody is looking on.
-pub(super) fn is_watched() -> bool {
+/// Whether the output goes to a terminal.
+pub(super) fn is_interactive() -> bool {
     std::io::stderr().is_terminal() && std::io::stdout().is_terminal()
 }
 
@@ -45,8 +45,8 @@ impl Waiting {
         }
     }
 
-    /// Says what is waited for, and how many things are left, if they can be counted. The most that ever were are the
-    /// length of the bar.
+    /// Shows what is being waited for and, if known, how many items are left. The bar's length is the highest count
+    /// seen.
     pub(super) fn tell(&self, what: impl Into<String>, left: Option<u64>) {
         let template = match left {
             Some(left) => {
@@ -61,7 +61,7 @@ impl Waiting {
         self.bar.set_message(what.into());
     }
 
-    /// Pauses before the next look. False if the time is over.
+    /// Sleeps until the next poll. Returns false if the time limit has passed.
     pub(super) fn goes_on(&mut self) -> bool {
         if self.began.elapsed() >= self.limit {
             return false;
@@ -72,7 +72,7 @@ impl Waiting {
             self.bar.set_draw_target(ProgressDrawTarget::stderr());
         }
         self.bar.tick();
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
         true
     }
 }

@@ -1,4 +1,4 @@
-//! Says which zone's loss would stop what, and what helps.
+//! Warns of zones whose loss would cost shards their majority, and suggests a remedy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,9 +12,9 @@ use super::table::named;
 /// The zones that shards cannot do without.
 #[derive(Default)]
 pub(super) struct Risks {
-    /// The shards that the loss of each would stop.
+    /// For each zone, the shards that its loss would stop.
     pub(super) shards: BTreeMap<String, BTreeSet<u64>>,
-    /// A line for each.
+    /// One warning for each such zone.
     pub(super) warnings: Vec<String>,
 }
 

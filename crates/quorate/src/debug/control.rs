@@ -1,4 +1,4 @@
-//! Log entries that change members or the controller's state, in words.
+//! Describes membership changes and controller commands in the log as text.
 
 use quorate_proto::{ControlCommand, PlacementCommand, Service, StoreRecord, decode_membership};
 use quorate_raft::{ConfChange, ConfChangeKind};
@@ -6,7 +6,8 @@ use quorate_server::offline::StoreId;
 
 use crate::ctl::table::{counted, list};
 
-/// The steps name replicas. Only the entry that asks for a change says on which stores they are.
+/// Describes a membership change. Its steps name replica ids; only the entry that requests a change also names their
+/// stores.
 pub(super) fn conf_change(change: &ConfChange) -> String {
     if change.changes.is_empty() {
         return "the joint configuration ends".to_owned();
@@ -77,7 +78,7 @@ pub(super) fn command(of: &ControlCommand) -> String {
     }
 }
 
-/// As `ctl` is told to do it.
+/// Formats a placement command as the arguments of `ctl`.
 fn placement(of: &PlacementCommand) -> String {
     match of {
         PlacementCommand::Join(groups) => {

@@ -29,7 +29,7 @@ pub struct DebugArgs {
 #[derive(Subcommand, Debug)]
 enum DebugCommand {
     /// List the shards: members, log positions and problems
-    Shards(Look),
+    Shards(CommonArgs),
     /// Print the log entries of a shard
     Log(LogArgs),
     /// Print the value of a key, and the log entries that change it
@@ -42,7 +42,7 @@ enum DebugCommand {
 }
 
 #[derive(Args, Debug)]
-struct Look {
+struct CommonArgs {
     /// Data directory of the stopped node
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
@@ -54,7 +54,7 @@ struct Look {
 #[derive(Args, Debug)]
 struct LogArgs {
     #[command(flatten)]
-    look: Look,
+    common: CommonArgs,
     /// Id of the shard
     #[arg(long, value_name = "N")]
     shard: u64,
@@ -69,7 +69,7 @@ struct LogArgs {
 #[derive(Args, Debug)]
 struct KeyArgs {
     #[command(flatten)]
-    look: Look,
+    common: CommonArgs,
     /// The key
     key: String,
 }
@@ -77,7 +77,7 @@ struct KeyArgs {
 #[derive(Args, Debug)]
 struct DigestArgs {
     #[command(flatten)]
-    look: Look,
+    common: CommonArgs,
     /// Show only the shard with this id
     #[arg(long, value_name = "N")]
     shard: Option<u64>,
@@ -86,7 +86,7 @@ struct DigestArgs {
 /// Runs the command.
 pub fn run(args: DebugArgs) -> Result<(), Failure> {
     match args.command {
-        DebugCommand::Shards(look) => shards(&look),
+        DebugCommand::Shards(common) => shards(&common),
         DebugCommand::Log(args) => log(&args),
         DebugCommand::Key(args) => key(&args),
         DebugCommand::Digest(args) => digest(&args),
@@ -95,8 +95,8 @@ pub fn run(args: DebugArgs) -> Result<(), Failure> {
 }
 
 /// Opens the store and reads its shards. Notes about damage in the log go to standard error.
-fn open(look: &Look) -> Result<(Offline, Vec<ShardReport>), Failure> {
-    let offline = Offline::open(&look.data).map_err(failure)?;
+fn open(common: &CommonArgs) -> Result<(Offline, Vec<ShardReport>), Failure> {
+    let offline = Offline::open(&common.data).map_err(failure)?;
     for note in offline.notes() {
         eprintln!("quorate: {note}");
     }
@@ -108,8 +108,8 @@ fn failure(error: OfflineError) -> Failure {
     Failure::new(error.to_string())
 }
 
-fn print(look: &Look, document: &Value, lines: impl FnOnce() -> Vec<String>) {
-    if look.json {
+fn print(common: &CommonArgs, document: &Value, lines: impl FnOnce() -> Vec<String>) {
+    if common.json {
         println!("{document:#}");
         return;
     }
@@ -118,15 +118,15 @@ fn print(look: &Look, document: &Value, lines: impl FnOnce() -> Vec<String>) {
     }
 }
 
-fn shards(look: &Look) -> Result<(), Failure> {
-    let (offline, shards) = open(look)?;
+fn shards(common: &CommonArgs) -> Result<(), Failure> {
+    let (offline, shards) = open(common)?;
     let identity = offline.identity();
     let document = json!({
         "cluster": identity.cluster.to_string(),
         "store": identity.store.0,
         "shards": shards.iter().map(text::shard_json).collect::<Vec<_>>(),
     });
-    print(look, &document, || {
+    print(common, &document, || {
         let mut lines = vec![format!(
             "store {} of cluster {}",
             identity.store, identity.cluster
@@ -151,7 +151,7 @@ fn find(shards: &[ShardReport], shard: u64) -> Result<&ShardReport, Failure> {
 }
 
 fn log(args: &LogArgs) -> Result<(), Failure> {
-    let (_, shards) = open(&args.look)?;
+    let (_, shards) = open(&args.common)?;
     let report = find(&shards, args.shard)?;
     let applied = text::applied(report);
     let entries: Vec<LoggedEntry> = report
@@ -167,7 +167,7 @@ fn log(args: &LogArgs) -> Result<(), Failure> {
         "applied": applied,
         "entries": entries.iter().map(|entry| text::entry_json(entry, applied)).collect::<Vec<_>>(),
     });
-    print(&args.look, &document, || {
+    print(&args.common, &document, || {
         entries
             .iter()
             .map(|entry| text::entry_line(entry, applied))
@@ -177,7 +177,7 @@ fn log(args: &LogArgs) -> Result<(), Failure> {
 }
 
 fn key(args: &KeyArgs) -> Result<(), Failure> {
-    let (offline, shards) = open(&args.look)?;
+    let (offline, shards) = open(&args.common)?;
     let key = args.key.as_bytes();
     let slot = quorate_store::kv::slot_of(key);
     let holds = |report: &&ShardReport| {
@@ -213,7 +213,7 @@ fn key(args: &KeyArgs) -> Result<(), Failure> {
         "value": value.as_ref().map(text::value_json),
         "history": entries.iter().map(|entry| text::entry_json(entry, applied)).collect::<Vec<_>>(),
     });
-    print(&args.look, &document, || {
+    print(&args.common, &document, || {
         let mut lines = vec![
             format!("slot {slot}, shard {}, applied {applied}", report.shard),
             value
@@ -227,7 +227,7 @@ fn key(args: &KeyArgs) -> Result<(), Failure> {
 }
 
 fn digest(args: &DigestArgs) -> Result<(), Failure> {
-    let (offline, shards) = open(&args.look)?;
+    let (offline, shards) = open(&args.common)?;
     if let Some(shard) = args.shard {
         find(&shards, shard)?;
     }
@@ -245,7 +245,7 @@ fn digest(args: &DigestArgs) -> Result<(), Failure> {
         .iter()
         .map(|(shard, applied, digest)| json!({"shard": shard, "applied": applied, "digest": digest}))
         .collect();
-    print(&args.look, &document, || {
+    print(&args.common, &document, || {
         rows.iter()
             .map(|(shard, applied, digest)| format!("shard {shard}  applied {applied}  digest {digest}"))
             .collect()

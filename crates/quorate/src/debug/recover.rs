@@ -1,4 +1,5 @@
-//! `debug recover`: lets shards go on with the replicas of stores that are not running.
+//! `debug recover`: forces shards to continue with a single replica, working offline on the directories of stopped
+//! stores.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -135,11 +136,11 @@ pub(super) fn run(args: &Recover) -> Result<(), Failure> {
         others.insert(*shard, standings);
     }
     if args.yes {
-        let apart = own_shards(stores.iter().flat_map(|(_, reports)| reports));
+        let dedicated = own_shards(stores.iter().flat_map(|(_, reports)| reports));
         for (at, (offline, reports)) in stores.iter_mut().enumerate() {
             let is_chosen = |report: &&ShardReport| chosen[at].contains(&report.shard);
             let of: Vec<&ShardReport> = reports.iter().filter(is_chosen).collect();
-            offline.force(&of, &others, apart).map_err(failure)?;
+            offline.force(&of, &others, dedicated).map_err(failure)?;
         }
     }
     if args.json {

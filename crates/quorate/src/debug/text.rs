@@ -65,7 +65,7 @@ pub(super) fn range(state: &StateReport) -> Option<String> {
 
 /// A table of the shards.
 pub(super) fn table(shards: &[ShardReport]) -> String {
-    // Remarks are what one looks for here, so none is cut.
+    // The wide format, so that remarks are never truncated.
     table::text(&Vec::from_iter(shards.iter().map(line)), Format::Wide)
 }
 
@@ -175,7 +175,7 @@ fn content_json(entry: &LoggedEntry) -> String {
                 condition,
             }),
         ) => format!("EXPIRE {} {} {condition:?}", shown(key), expiry(at)),
-        // Users have hashes of passwords.
+        // SetUsers is excluded because it contains password hashes.
         (_, Some(Op::Control(command))) if !matches!(**command, ControlCommand::SetUsers { .. }) => {
             format!("(controller: {command:?})")
         }

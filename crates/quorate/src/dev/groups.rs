@@ -82,7 +82,7 @@ fn is_settled(client_port: u16) -> bool {
 }
 
 fn connect(client_port: u16) -> Option<Client> {
-    // Nodes that the environment locks are reached as `ctl` would reach them.
+    // If the environment gives the nodes a password or TLS, connect with the same variables, as `ctl` would.
     let (nodes, common) = crate::credentials::CredentialArgs::of_environment()?
         .with(&[format!("127.0.0.1:{client_port}")], 0)
         .ok()?;

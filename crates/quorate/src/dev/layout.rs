@@ -40,12 +40,12 @@ impl Default for Layout {
 }
 
 impl Layout {
-    /// The layout that the flags ask for. Where a flag is missing, `base` decides.
-    pub(super) fn of(asked: LayoutArgs, below: Self) -> Self {
+    /// The layout that the flags ask for. A missing flag takes its value from `base`.
+    pub(super) fn of(asked: LayoutArgs, base: Self) -> Self {
         Self {
-            controllers: asked.controllers.unwrap_or(below.controllers),
-            groups: asked.groups.unwrap_or(below.groups),
-            stores: asked.stores.unwrap_or(below.stores),
+            controllers: asked.controllers.unwrap_or(base.controllers),
+            groups: asked.groups.unwrap_or(base.groups),
+            stores: asked.stores.unwrap_or(base.stores),
         }
     }
 

@@ -27,7 +27,7 @@ pub mod probe;
 mod saved;
 
 /// How often the nodes and signals are checked.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// If the cluster is not ready after this time, the reasons are printed.
 const PATIENCE: Duration = Duration::from_secs(15);
 
@@ -128,7 +128,7 @@ pub fn run(args: DevArgs) -> Result<(), Failure> {
         if matches!(stage, Stage::Ready) && !saved.is_grouped {
             saved.set_grouped(&args.data).map_err(Failure::new)?;
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
     println!("stopping");
     stop(nodes, &signals);
@@ -293,14 +293,14 @@ fn stop(mut nodes: Vec<Node>, signals: &Signals) {
     for node in &mut nodes {
         node.terminate();
     }
-    while nodes.iter_mut().any(|node| node.look())
+    while nodes.iter_mut().any(|node| node.check_running())
         && asked.elapsed() < Duration::from_secs(5)
         && !signals.take()
     {
         std::thread::sleep(Duration::from_millis(10));
     }
     for node in &mut nodes {
-        if node.look() {
+        if node.check_running() {
             println!(
                 "node {} did not stop in time and was killed; its data is safe",
                 node.id()
@@ -310,7 +310,7 @@ fn stop(mut nodes: Vec<Node>, signals: &Signals) {
     }
 }
 
-/// Signals that mean the same.
+/// A flag that any of several signals sets.
 struct Signals(Arc<AtomicBool>);
 
 impl Signals {

@@ -15,7 +15,7 @@ use super::saved::SavedCluster;
 
 /// Lines of its log that are shown when a node has stopped.
 const TAIL_LINES: usize = 12;
-/// Unless this is set, the nodes divide the cache that one would take.
+/// Unless this variable is set, the nodes split among them the cache size that a single node would use.
 const CACHE_BYTES: &str = "QUORATE_CACHE_BYTES";
 /// Settings for a single node. In the environment they would affect all nodes.
 pub(super) const NOT_INHERITED: [&str; 19] = [
@@ -51,11 +51,11 @@ pub(super) struct Ports {
 }
 
 impl Ports {
-    /// The ports of the n-th of so many nodes, counted from 0.
+    /// The ports of node `n`, counted from 0, in a cluster of `nodes` nodes.
     pub(super) fn of(base: u16, n: u16, nodes: u16) -> Self {
         let grpc = [base + 50 + n, base + 150 + n];
         let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
-        // In a large cluster they may be another node's.
+        // In a large cluster, the gRPC ports may collide with other nodes' ports.
         let has_grpc = (nodes..100).contains(&(50 + n)) && grpc.into_iter().all(is_free);
         Self {
             client: base + n,
@@ -204,7 +204,7 @@ impl Node {
     }
 
     /// Checks whether the node is running.
-    pub(super) fn look(&mut self) -> bool {
+    pub(super) fn check_running(&mut self) -> bool {
         if self.ended.is_none() {
             // This fails only if there is no such child, which is impossible before its end was noticed.
             self.ended = self.child.try_wait().unwrap_or(None);
@@ -214,7 +214,7 @@ impl Node {
 
     /// Checks whether the node is running. The first time that it is not, returns how it ended and the end of its log.
     pub(super) fn newly_dead(&mut self) -> Option<String> {
-        if self.look() || self.reported {
+        if self.check_running() || self.reported {
             return None;
         }
         self.reported = true;
@@ -241,7 +241,7 @@ impl Node {
 
     /// Asks the node to stop.
     pub(super) fn terminate(&mut self) {
-        if self.look() {
+        if self.check_running() {
             // The end of the child was not noticed yet, so the pid still belongs to it. If it has ended since, there is
             // nothing to do.
             let _ = kill_process(Pid::from_child(&self.child), Signal::TERM);

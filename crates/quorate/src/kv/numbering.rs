@@ -1,4 +1,4 @@
-//! Which database a command on keys means. Nodes in single mode give Redis clients other numbers than the cluster's.
+//! Maps `--select` to a database. In single mode, Redis clients number the databases differently from the cluster.
 
 use quorate_client::resp::Reply;
 use quorate_store::kv::DATABASES;
@@ -7,11 +7,11 @@ use super::{KeyFlags, Place, Target, text_of};
 use crate::cli::{Failure, NO_ANSWER};
 use crate::credentials::with_advice;
 
-/// A note is not worth a long wait for a node that is away.
+/// A short timeout, because the note is optional.
 const NOTE_TIMEOUT_MS: u64 = 500;
 
 impl KeyFlags {
-    /// The place, with the cluster's number of the database.
+    /// The connection settings, with `--select` converted to the cluster's database number.
     pub(super) fn place(&self) -> Result<Place, Failure> {
         let mut place = self.place.clone();
         if let Some(shown) = self.select {
@@ -25,7 +25,7 @@ impl KeyFlags {
         Ok(place)
     }
 
-    /// Says so if the database that was left to the default is not the default of Redis clients.
+    /// Prints a note if no database was given and the default differs from the one that Redis clients get.
     pub(super) fn note_numbering(&self) {
         let target = Target {
             timeout_ms: NOTE_TIMEOUT_MS,
@@ -47,7 +47,7 @@ impl KeyFlags {
     }
 }
 
-/// Asks the first node that answers.
+/// Whether the first node that answers is in single mode.
 fn is_single(target: &Target) -> Result<bool, Failure> {
     let ask = |address: &str| match target.node(address)?.command(&[b"QUORATE", b"MODE"]) {
         Ok(Reply::Error(why)) => Err(Failure::new(with_advice(&why))),

@@ -16,7 +16,7 @@ use crate::{output, replies};
 /// `raw get|put|del|scan`
 #[derive(Args, Debug)]
 #[command(
-    after_help = "These keys lie apart from Redis's. Exit codes are those of `quorate get`, `set` and `scan`."
+    after_help = "These keys are separate from Redis's. Exit codes are those of `quorate get`, `set` and `scan`."
 )]
 pub struct RawArgs {
     #[command(subcommand)]
@@ -71,7 +71,7 @@ struct RangeArgs {
     /// From the greatest key down
     #[arg(long)]
     reverse: bool,
-    /// At most so many keys
+    /// At most this many keys
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
 }

@@ -63,7 +63,7 @@ pub fn get(args: GetArgs) -> Result<(), Failure> {
     let key = args.key.as_bytes();
     let found = args.flags.run(NO_ANSWER, async |client| client.get(key).await)?;
     print_value(key, found.as_deref(), args.flags.json);
-    // A terminal has the note already.
+    // On a terminal, the note was already printed.
     if found.is_none() && !std::io::stderr().is_terminal() {
         args.flags.note_numbering();
     }

@@ -13,7 +13,7 @@ pub struct Target {
     pub endpoints: Vec<String>,
     /// Time limit for a request.
     pub timeout_ms: u64,
-    /// What a locked cluster asks for.
+    /// The login and TLS flags.
     pub credentials: CredentialArgs,
 }
 
@@ -64,7 +64,7 @@ struct TargetArgs {
     credentials: CredentialArgs,
 }
 
-/// The host as it stands in an address.
+/// Validates a host, and puts an IPv6 address in brackets.
 fn parse_host(text: &str) -> Result<String, &'static str> {
     let bare = text.trim_start_matches('[').trim_end_matches(']');
     if bare.parse::<std::net::Ipv6Addr>().is_ok() {

@@ -76,7 +76,7 @@ struct Options {
     words: Vec<String>,
 }
 
-/// The node judges whether the words fit together. GET is not among them, because it changes the reply.
+/// Accepts an option of SET; the node checks the combination. GET is not accepted, because it changes the reply.
 fn parse_word(text: &str) -> Result<String, &'static str> {
     let word = text.to_ascii_uppercase();
     if ["NX", "XX", "EX", "PX", "EXAT", "PXAT", "KEEPTTL"].contains(&&word[..]) || word.parse::<u64>().is_ok()

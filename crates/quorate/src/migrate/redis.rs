@@ -1,4 +1,4 @@
-//! How a Redis is named on the command line.
+//! The flags and the URL that name a Redis for `import` and `export`.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use quorate_client::{Endpoint, Login, Tls};
 
 use crate::cli::Failure;
 
-/// What a Redis asks for, beside what its URL says.
+/// The credentials for Redis, in addition to those in its URL.
 #[derive(Args, Clone, Debug)]
 pub(super) struct RedisArgs {
     /// Log in to Redis as this user [default: default]
@@ -58,7 +58,7 @@ impl RedisArgs {
         let usage = |error: std::io::Error| Failure::usage(error.to_string());
         if let Some(path) = &self.redis_password_file {
             let text = quorate_tls::read_secret(path).map_err(usage)?;
-            // Blank lines behind it are no part of it, but spaces in its line may be.
+            // Drop trailing blank lines, but keep trailing spaces, which may be part of the password.
             let end = text.trim_end().len();
             let end = text[end..].find(['\r', '\n']).map_or(text.len(), |at| end + at);
             endpoint.credentials.login = Some(Login {

@@ -1,4 +1,4 @@
-//! The counts at the end, and the exit code that they come to.
+//! The final report of an import, export or partial restore, and its exit code.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use quorate_migrate::Tally;
 
 use crate::cli::Failure;
 
-/// The exit code if all is done but what had to be left out.
+/// The exit code if the run finished but had to leave something out.
 const INCOMPLETE: u8 = 5;
 
 /// The report, without a line break at its end.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use indicatif::ProgressBar;
 use quorate_migrate::{Observer, Progress};
 
-/// So many things that were left out are named on a terminal. A file gets all.
+/// The most left-out items that are listed on a terminal. A file gets all of them.
 const NAMED_MAX: u64 = 20;
 
 pub(crate) struct Screen {
@@ -25,7 +25,7 @@ impl Screen {
         }
     }
 
-    /// Makes room for the report or the error.
+    /// Removes the progress bar, before the report or an error is printed.
     pub(crate) fn clear(&self) {
         self.bar.finish_and_clear();
     }

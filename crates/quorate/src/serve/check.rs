@@ -12,7 +12,7 @@ use crate::variables;
 /// Values that are longer do not widen their column.
 const VALUE_WIDTH_MAX: usize = 32;
 
-/// Prints the settings. `line` is the whole command line, which knows flags from variables.
+/// Prints the settings. `line` is the parsed command line, which tells whether a value came from a flag or a variable.
 pub(crate) fn check(args: ServeArgs, line: &ArgMatches) -> Result<(), Failure> {
     let mut warnings: Vec<String> = variables::unknown().iter().map(ToString::to_string).collect();
     let settings = settings(&args, line, &mut warnings);

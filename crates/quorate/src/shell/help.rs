@@ -1,4 +1,4 @@
-//! What the shell tells of commands: `help`, hints and completions. All come from the table of COMMAND DOCS.
+//! The shell's `help`, argument hints and completions, all generated from the table of COMMAND DOCS.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -7,9 +7,9 @@ use quorate_resp::client::{ArgumentHelp, CommandHelp, manual};
 use quorate_resp::wire::split_line;
 
 static COMMANDS: LazyLock<Vec<CommandHelp>> = LazyLock::new(manual);
-/// What the shell does by itself. The table has QUIT.
+/// The shell's built-in commands. QUIT is already in the table.
 const OWN: [&str; 3] = ["clear", "exit", "help"];
-/// No command is known by more words than these, and values can be large.
+/// Only this many words are needed to identify a command. Later ones may be large values.
 const NAMES_MAX: usize = 4;
 const COLUMNS: usize = 80;
 
@@ -168,7 +168,7 @@ fn remaining<'a>(
         } else {
             open.remove(at);
         }
-        // Options come in any order, but not behind what must follow them.
+        // Options may come in any order, but not after a required argument that follows them.
         if !argument.is_optional {
             open.drain(..at);
         }
@@ -184,7 +184,7 @@ fn reach(open: &[(&ArgumentHelp, bool)]) -> usize {
     required.map_or(open.len(), |at| at + 1)
 }
 
-/// Whether the word is typed as it stands, as `NX`, or is the name of a value, as `seconds`.
+/// Whether the word is a literal keyword such as `NX`, rather than a placeholder such as `seconds`.
 fn is_fixed(word: &str) -> bool {
     !word.contains(|c: char| c.is_ascii_lowercase())
 }

@@ -79,7 +79,8 @@ struct Shell<'a> {
     has_ended: bool,
 }
 
-/// `Ok` has a reply that is an error, which was printed. `Err`: there was no reply.
+/// The result of a line. `Ok(Some(_))` is an error reply, which was already printed. `Err` means that there was no
+/// reply.
 type Ran = Result<Option<Failure>, Failure>;
 
 impl Shell<'_> {
@@ -189,7 +190,7 @@ impl Shell<'_> {
         Ok(None)
     }
 
-    /// Prints what follows the first reply to a command of so many words.
+    /// Prints the further replies to a (un)subscribe command of `words` words.
     fn follow_up(&mut self, names: &[&str], words: usize) -> Result<(), Failure> {
         let replies = match names[0] {
             "subscribe" | "psubscribe" | "ssubscribe" => {
@@ -198,7 +199,7 @@ impl Shell<'_> {
                 }
                 usize::MAX
             }
-            // Each name is confirmed.
+            // There is one confirmation per channel, and the first was already printed.
             "unsubscribe" | "punsubscribe" | "sunsubscribe" => words.saturating_sub(2),
             _ => 0,
         };
@@ -224,7 +225,7 @@ impl Shell<'_> {
     }
 }
 
-/// The first error in a reply. That of EXEC can have them among its items.
+/// The first error in a reply, including errors nested in the reply to EXEC.
 fn failure_of(reply: &Reply) -> Option<Failure> {
     match reply {
         Reply::Error(text) => Some(Failure {

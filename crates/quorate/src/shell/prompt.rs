@@ -1,4 +1,4 @@
-//! The line that is being typed, and the history of those before it.
+//! The interactive prompt: line editing, completion and history.
 
 use std::borrow::Cow;
 use std::fs;
@@ -36,7 +36,7 @@ impl Prompt {
             Some(file) => Some(PathBuf::from(file)).filter(|file| !file.as_os_str().is_empty()),
             None => std::env::home_dir().map(|home| home.join(".quorate_history")),
         };
-        // The rights of `/dev/null` must stay as they are.
+        // Ignore special files such as `/dev/null`, whose permissions must not be changed.
         let file = file.filter(|file| file.is_file() || !file.exists());
         let mut prompt = Self { editor, file };
         // The editor makes a new file private by itself.
@@ -79,7 +79,8 @@ impl Prompt {
     }
 }
 
-/// The line need not be a valid command: one with a typing error has the password all the same.
+/// Whether a line may contain a password. It is not parsed as a command, because a mistyped command has the password
+/// too.
 fn may_have_password(line: &str) -> bool {
     let line = line.to_ascii_lowercase();
     let mut words = line
@@ -105,7 +106,7 @@ impl Completer for Assistant {
     }
 }
 
-/// A hint that the right arrow does not take over.
+/// A display-only hint, which the right arrow key does not insert.
 struct Arguments(String);
 
 impl Hint for Arguments {

@@ -1,4 +1,4 @@
-//! The shell's connection, and what the next one must be told if it breaks: login, mode and database.
+//! The shell's connection. It tracks the login, mode and database, to restore them after reconnecting.
 
 use std::time::{Duration, Instant};
 
@@ -9,14 +9,14 @@ use crate::cli::{Failure, UNKNOWN};
 use crate::client::{Client, Reply};
 use crate::kv::{Place, text_of, with_any_node};
 
-/// After such a pause the connection is tested before a command is sent. If the command itself found it broken, nobody
-/// could tell whether it ran.
+/// A connection that was idle this long is tested with PING first. If the command itself found it broken, its outcome
+/// would be unknown.
 const IDLE: Duration = Duration::from_millis(200);
 
 pub(super) struct Session {
-    /// The one that answered last is the first.
+    /// The nodes, starting with the one that answered last.
     nodes: Vec<String>,
-    /// With the login and the database that are in force.
+    /// The current login, TLS settings and database.
     common: Endpoint,
     /// What `QUORATE MODE` has chosen.
     mode: Option<String>,
@@ -31,7 +31,8 @@ enum Transaction {
     None,
     Watching,
     Queuing,
-    /// It ended with its connection. On another one its further commands would run one by one, and unguarded.
+    /// The connection broke during MULTI or WATCH. The remaining commands are refused, because on a new connection they
+    /// would run one by one, unguarded.
     Lost,
 }
 
@@ -154,7 +155,8 @@ impl Session {
         }
     }
 
-    /// Begins in database 0 of a mode. On the old connection it would depend on the earlier mode which database is in use.
+    /// Reconnects in the given mode, with database 0. On the old connection, the selected database would depend on the
+    /// previous mode.
     fn begin_anew(&mut self, mode: Option<String>) {
         (self.mode, self.common.database) = (mode, 0);
         self.disconnect();
@@ -220,7 +222,7 @@ fn set_mode(client: &mut Client, chosen: Option<&str>) -> Result<(), Failure> {
     }
 }
 
-/// The login that a command makes.
+/// The login that an AUTH or HELLO command sets.
 fn login_of(names: &[&str], words: &[&[u8]]) -> Option<Login> {
     let (user, password) = match (names[0], words) {
         ("auth", [_, password]) => (&b"default"[..], *password),

@@ -12,7 +12,7 @@ pub(super) fn backup_step(step: &str) -> Command {
     Command::read("QUORATE").arg("BACKUP").arg("ORDERED").arg(step)
 }
 
-/// Like a read, it can be repeated without a session.
+/// Builds a `RESTORE ORDERED` command. These are idempotent, so they are retried like reads, without a session.
 pub(super) fn restore_step(step: &str) -> Command {
     Command::read("QUORATE").arg("RESTORE").arg("ORDERED").arg(step)
 }
@@ -35,7 +35,7 @@ pub(super) async fn scan(cluster: &Cluster, read: &OrderedRead) -> Result<ScanPa
     }
 }
 
-/// Under a session, so that no late repeat undoes a later write.
+/// Sends a write under a session, so that a delayed retry cannot undo a later write.
 pub(super) async fn write(cluster: &Cluster, write: &OrderedWrite) -> Result<OrderedAnswer, Failure> {
     let step = Command::write("QUORATE")
         .arg("RESTORE")
@@ -58,12 +58,12 @@ pub(super) async fn call(
     }
 }
 
-/// For an answer with which the work cannot go on.
+/// The error for a refusal or an unexpected answer.
 pub(super) fn refused(answer: &OrderedAnswer) -> Failure {
     match answer {
         OrderedAnswer::Refused(errors) if !errors.is_empty() => {
             Failure::new(format!("ordered keys: {}", errors[0]))
         }
-        _ => Failure::new("ordered keys: the answer does not fit the call"),
+        _ => Failure::new("ordered keys: unexpected answer from the cluster"),
     }
 }

@@ -1,4 +1,4 @@
-//! Writes ordered keys into a cluster. A piece of `txn` is an ordinary transaction.
+//! Restores ordered keys into a cluster. Each piece of `txn` is written as an ordinary two-phase transaction.
 
 use bytes::Bytes;
 use quorate_client::resp::Reply;
@@ -33,13 +33,13 @@ pub(in crate::backup) async fn clear(cluster: &Cluster) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Does what must be done before any piece behind this one is loaded.
+/// Prepares the cluster for a key space, if this piece begins one. Must finish before later pieces are loaded.
 pub(in crate::backup) async fn prepare(cluster: &Cluster, piece: &OrderedPiece) -> Result<(), Failure> {
     let prepared = match piece {
         OrderedPiece::RawShard(moment) if moment.span.start_key().is_empty() => {
             forget_sessions(cluster).await
         }
-        // B3: applications may have stored timestamps, and this cluster's clock may be behind.
+        // Raise the timestamp oracle: applications may have stored timestamps, and this cluster's clock may lag (B3).
         OrderedPiece::Snapshot(ts) => cluster
             .ask(&restore_step("RAISE").arg(ts.to_string()))
             .await
@@ -105,7 +105,7 @@ pub(in crate::backup) async fn finish(cluster: &Cluster, wanted: &Tally) -> Resu
     for space in spaces.iter().rev() {
         match space {
             KeySpace::Raw => forget_sessions(cluster).await?,
-            // B3: an earlier snapshot would lack keys.
+            // Raise the safe point, because a read at an earlier timestamp would miss restored keys (B3).
             KeySpace::Txn => {
                 let ts = calls::timestamp(cluster).await?;
                 on_all_keys(cluster, |range| OrderedWrite::RaiseSafePoint { range, ts }).await?;
@@ -123,7 +123,8 @@ pub(in crate::backup) async fn finish(cluster: &Cluster, wanted: &Tally) -> Resu
     Ok(())
 }
 
-/// Makes a call for the pairs of each shard, in ascending order. A shard that gets too many says where it ends.
+/// Makes one call per shard, in key order. A shard that is sent keys beyond its range names the first of them, and the
+/// call is split there.
 async fn by_shards(
     cluster: &Cluster,
     mut left: &[Pair],
@@ -158,7 +159,7 @@ async fn on_all_keys(cluster: &Cluster, call: impl Fn(KeyRange) -> OrderedWrite)
     Ok(())
 }
 
-/// B2, for `raw`. The calls of transactions can be repeated without harm.
+/// Makes the shards of `raw` forget all sessions (B2). `txn` needs no such step, because its calls are idempotent.
 async fn forget_sessions(cluster: &Cluster) -> Result<(), Failure> {
     let mut key = Vec::new();
     loop {

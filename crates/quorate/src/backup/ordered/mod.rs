@@ -21,7 +21,7 @@ use quorate_request::KeySpace;
 
 use super::cluster::Cluster;
 use super::pace::Pace;
-use super::views::unsound;
+use super::views::inconsistent;
 use super::walk::KEEP_EVERY;
 use crate::cli::Failure;
 use crate::kv::unexpected;
@@ -29,13 +29,13 @@ use calls::backup_step;
 pub(super) use load::{clear, finish, load, prepare};
 pub(super) use tally::Tally;
 
-/// What reading has come to.
+/// An event that the reader passes to its sink.
 pub(super) enum Event<'a> {
     /// The bytes of an [`OrderedPiece`].
     Piece(&'a [u8]),
     /// The pieces so far are final.
     Keep,
-    /// Those that are not final are void.
+    /// The pieces since the last `Keep` must be discarded.
     Lost,
 }
 
@@ -74,7 +74,7 @@ struct Reading<'a> {
 
 impl Reading<'_> {
     fn pass(&mut self, piece: &OrderedPiece) -> Result<(), Failure> {
-        self.tally.add(piece).map_err(unsound)?;
+        self.tally.add(piece).map_err(inconsistent)?;
         let mut bytes = Vec::new();
         piece.encode(&mut bytes);
         self.pace.count(bytes.len());
@@ -82,7 +82,7 @@ impl Reading<'_> {
         (self.sink)(Event::Piece(&bytes))
     }
 
-    /// Waits for the rate limit. In a long pause `keep` tells the cluster that the backup goes on.
+    /// Waits for the rate limit. During a long pause it sends `keep`, so that the cluster keeps the view or snapshot.
     async fn pause(&self, keep: &Command) -> Result<(), Failure> {
         while let Some(pause) = self.pace.pause() {
             tokio::time::sleep(pause.min(KEEP_EVERY)).await;
@@ -115,15 +115,15 @@ pub(super) async fn occupied(cluster: &Cluster) -> Result<Vec<KeySpace>, Failure
     Ok(spaces)
 }
 
-/// The key spaces that were made. A call on another one would make it.
+/// The key spaces that exist. Any call on another one would create it.
 async fn existing(cluster: &Cluster) -> Result<Vec<KeySpace>, Failure> {
     let config = match cluster.ask(&backup_step("CONFIG")).await {
         Ok(Reply::Bulk(config)) => {
-            decode_config(&config.into()).map_err(|error| unsound(error.to_string()))?
+            decode_config(&config.into()).map_err(|error| inconsistent(error.to_string()))?
         }
         Ok(other) => return Err(unexpected(&other)),
         Err(failure) if is_of_older_node(&failure) => return Ok(Vec::new()),
-        // Redis's keys do not need the controller, and its loss is a good reason for a backup.
+        // Redis's keys can be read without the controller, and losing it is a good reason to take a backup.
         Err(failure) => {
             if !matches!(cluster.ask(&backup_step("KNOWN")).await, Ok(Reply::Int(0))) {
                 return Err(failure);
@@ -143,7 +143,7 @@ async fn existing(cluster: &Cluster) -> Result<Vec<KeySpace>, Failure> {
     Ok(KeySpace::ALL.into_iter().filter(exists).collect())
 }
 
-/// A node of a release without ordered keys takes the name of a step for a slot.
+/// Whether the node predates ordered keys. Such a node tries to parse the subcommand as a slot number.
 fn is_of_older_node(failure: &Failure) -> bool {
     failure.message.contains("not an integer")
 }

@@ -7,7 +7,7 @@ use quorate_proto::ordered::OrderedPiece;
 
 use super::calls::backup_step;
 use super::{Event, Reading};
-use crate::backup::views::{View, unsound};
+use crate::backup::views::{View, inconsistent};
 use crate::backup::walk::{LOSSES_MAX, too_many_losses};
 use crate::cli::Failure;
 use crate::kv::unexpected;
@@ -21,7 +21,7 @@ pub(super) async fn read(reading: &mut Reading<'_>) -> Result<(), Failure> {
         let step = |name: &str| backup_step(name).arg(&start).arg(view.to_string());
         let (before, end) = (reading.tally.clone(), moment.span.end_key().to_vec());
         let is_whole = read_view(reading, moment, &step).await;
-        // If this fails, the node lets the view go by itself.
+        // If this fails, the node releases the view after a timeout.
         let _ = reading.cluster.ask(&step("CLOSE")).await;
         if is_whole? {
             (reading.sink)(Event::Keep)?;
@@ -38,7 +38,7 @@ pub(super) async fn read(reading: &mut Reading<'_>) -> Result<(), Failure> {
     }
 }
 
-/// Returns whether the view has lasted to its end.
+/// Reads all pages of a view. Returns false if the view was lost first.
 async fn read_view(
     reading: &mut Reading<'_>,
     moment: Moment,
@@ -54,7 +54,7 @@ async fn read_view(
             Reply::Nil => return Ok(false),
             other => return Err(unexpected(&other)),
         };
-        reading.pass(&piece.map_err(|error| unsound(error.to_string()))?)?;
+        reading.pass(&piece.map_err(|error| inconsistent(error.to_string()))?)?;
         page += 1;
     }
 }

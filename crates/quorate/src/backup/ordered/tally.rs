@@ -1,5 +1,5 @@
-//! What the ordered part of a backup holds. Whoever writes or reads one passes every piece through here, which checks that
-//! shards leave no gap (B1), and that keys ascend and can be restored.
+//! Validates and summarizes the ordered part of a backup. Both writing and reading pass every piece through here, to
+//! check that the shards leave no gap (B1), and that keys ascend and are within the size limits.
 
 use bytes::Bytes;
 use indicatif::HumanCount;
@@ -18,7 +18,7 @@ pub(in crate::backup) struct Tally {
     raw: Sum,
     txn: Sum,
     raw_shards: u64,
-    /// That of the last of them.
+    /// The span of the last raw shard.
     span: Option<Span>,
     snapshot_ts: Option<u64>,
     /// The column family and the key of the last pair of the shard or snapshot.
@@ -47,7 +47,7 @@ impl Tally {
             (OrderedPiece::RawPairs { column, pairs }, None) => {
                 let span = self.span.as_ref();
                 if !span.is_some_and(|span| pairs.iter().all(|(key, _)| span.contains_key(key))) {
-                    return Err("a raw key lies outside its shard".into());
+                    return Err("a raw key is outside its shard".into());
                 }
                 self.add_pairs(*column as u64, pairs)?;
             }
@@ -91,7 +91,7 @@ impl Tally {
         self.raw.keys + self.txn.keys
     }
 
-    /// The piece that ends those so far.
+    /// The end marker for the pieces so far, with their count and digest.
     pub(in crate::backup) fn end(&self) -> OrderedPiece {
         OrderedPiece::End {
             keys: self.keys(),
@@ -104,7 +104,7 @@ impl Tally {
         raw.chain(self.snapshot_ts.map(|_| KeySpace::Txn)).collect()
     }
 
-    /// For a report.
+    /// The lines for the text report.
     pub(in crate::backup) fn lines(&self) -> impl Iterator<Item = String> {
         let line = |name: &str, sum: Sum, from: String| {
             format!(

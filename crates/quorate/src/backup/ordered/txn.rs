@@ -1,4 +1,4 @@
-//! Reads `txn` at one timestamp, which the safe point does not pass meanwhile (B3).
+//! Reads `txn` as an MVCC snapshot at one timestamp, and holds back garbage collection's safe point meanwhile (B3).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -14,7 +14,8 @@ use super::{Event, Reading};
 use crate::backup::cluster::Cluster;
 use crate::cli::Failure;
 
-/// So long a pipe may stall, and so long a backup that was killed keeps old versions.
+/// How long the safe point is held back without renewal. This bounds both how long a pipe may stall, and how long a
+/// killed backup keeps old versions alive.
 const HOLD: Duration = Duration::from_secs(3600);
 const RENEW_EVERY: Duration = Duration::from_secs(60);
 /// In multiples of `--timeout-ms`: how long a transaction that is committing is waited for.
@@ -56,8 +57,8 @@ async fn read_at(reading: &mut Reading<'_>, ts: u64) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The first piece of a range, and the rest. A backup has no right to write values, so it leaves the locks that it meets,
-/// and tells the shard how to read them.
+/// Reads the first piece of a range, and returns it with the remaining range. A backup may not write values, so it does
+/// not resolve the locks that it meets. It looks up their outcomes and tells the shard how to read them.
 async fn piece(
     cluster: &Cluster,
     ts: u64,
@@ -71,7 +72,7 @@ async fn piece(
         };
         let page = calls::scan(cluster, &read).await?;
         let (mut pairs, mut locks, mut rest) = (Vec::new(), BTreeMap::new(), page.rest);
-        // After one round of questions the piece ends at the next lock, so that `at` stays small.
+        // After one round of status checks, end the piece at the next lock, so that `at` stays small.
         let has_asked = at != ts.into();
         for (key, found) in page.pairs {
             match found {
@@ -96,7 +97,7 @@ async fn piece(
     }
 }
 
-/// Waits until the transaction of a lock has ended or expired, and returns its commit if it has one.
+/// Waits until the lock's transaction has ended or expired. Returns its commit timestamp, if it committed.
 async fn outcome(cluster: &Cluster, lock: &LockInfo) -> Result<Option<u64>, Failure> {
     let begun = Instant::now();
     while begun.elapsed() < cluster.timeout * LOCK_PATIENCE {

@@ -23,7 +23,7 @@ type Pieces = Box<dyn Iterator<Item = io::Result<Piece>> + Send>;
 
 /// A filter that adds placeholder entries to streams, and passes all other items through.
 #[derive(Default)]
-pub(crate) struct StandIns {
+pub(crate) struct Placeholders {
     /// Whether a stream of one part is written as commands too, and not by RESTORE.
     takes_small: bool,
     held: Option<Held>,
@@ -31,7 +31,7 @@ pub(crate) struct StandIns {
     ready: Option<(Part<Vec<Piece>>, Pieces)>,
 }
 
-impl StandIns {
+impl Placeholders {
     pub(crate) fn for_all_streams() -> Self {
         Self {
             takes_small: true,
@@ -39,7 +39,7 @@ impl StandIns {
         }
     }
 
-    /// Returns the item, unless it is buffered. Call [`StandIns::pop`] until it returns `None` before pushing the next
+    /// Returns the item, unless it is buffered. Call [`Placeholders::pop`] until it returns `None` before pushing the next
     /// item.
     pub(crate) fn push(&mut self, item: Item) -> Result<Option<Item>, Failure> {
         let held = self.held.take();
@@ -68,7 +68,7 @@ impl StandIns {
         };
         let mut bytes = part.value.iter().map(Piece::bytes).sum();
         while let Some(piece) = pieces.next().transpose().map_err(failed)? {
-            if !piece.fits_behind(bytes) {
+            if !piece.fits_after(bytes) {
                 let next = Part {
                     key: part.key.clone(),
                     value: vec![piece],
@@ -140,15 +140,15 @@ impl Held {
             last_id: counters.last_id.max(gone.last().copied().unwrap_or(0)),
             ..counters
         };
-        let (mut real, mut stand_ins) = (
+        let (mut real, mut placeholders) = (
             self.entries.records()?.peekable(),
             VecDeque::from_iter(gone.iter().copied()),
         );
         let entries = std::iter::from_fn(move || {
-            let is_next = |id: &Id| stand_ins.front().is_none_or(|stand_in| id < stand_in);
+            let is_next = |id: &Id| placeholders.front().is_none_or(|placeholder| id < placeholder);
             match real.next_if(|record| record.as_ref().map_or(true, |(id, ..)| is_next(id))) {
                 Some(record) => Some(record.map(|(id, _, strings)| Piece::Entry(id, strings))),
-                None => Some(Ok(Piece::Entry(stand_ins.pop_front()?, vec!["x".into(); 2]))),
+                None => Some(Ok(Piece::Entry(placeholders.pop_front()?, vec!["x".into(); 2]))),
             }
         });
         let groups = [Piece::Counters(meanwhile)].into_iter().chain(self.groups);

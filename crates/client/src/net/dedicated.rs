@@ -30,7 +30,7 @@ impl Drop for Unanswered {
 
 impl Pool {
     /// As [`Pool::ask`], on a connection that has no other command.
-    pub(crate) async fn ask_alone(&self, route: &Route, frame: Frame, until: Instant) -> AttemptEnd {
+    pub(crate) async fn ask_dedicated(&self, route: &Route, frame: Frame, until: Instant) -> AttemptEnd {
         let begun = Instant::now();
         let connection = match self.unused(route, until).await {
             Ok(connection) => connection,

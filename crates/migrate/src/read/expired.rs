@@ -14,14 +14,14 @@ const KEYS_MAX: usize = 3_000_000;
 
 /// The keys whose deadline in the file has passed.
 #[derive(Default)]
-pub(super) struct Lapsed {
+pub(super) struct ExpiredKeys {
     hashes: HashSet<u64>,
     hasher: RandomState,
 }
 
-impl Lapsed {
+impl ExpiredKeys {
     /// Returns the item unchanged, or a `LeftOut` if it modifies an expired key.
-    pub(super) fn judge(&mut self, item: Item) -> Result<Item, String> {
+    pub(super) fn check(&mut self, item: Item) -> Result<Item, String> {
         match &item {
             Item::Part(Part { key, deadline_ms, .. }) | Item::Stream(Part { key, deadline_ms, .. })
                 if has_passed(*deadline_ms) =>
@@ -40,10 +40,10 @@ impl Lapsed {
                 return Ok(command.left_out(Reason::AfterDeadline));
             }
             Item::Command(command) => {
-                let (lapses, overwrites) = (has_passed(deadline_ms(command)), overwrites(command));
+                let (has_expired, overwrites) = (has_passed(deadline_ms(command)), overwrites(command));
                 for key in command.keys.iter().map(|at| &command.words[*at][..]) {
                     let hash = self.hasher.hash_one((command.database, key));
-                    if lapses {
+                    if has_expired {
                         self.add(command.database, key);
                     } else if overwrites {
                         self.hashes.remove(&hash);
@@ -61,25 +61,25 @@ impl Lapsed {
     /// logs.
     fn misses_a_field(&mut self, command: &Command) -> bool {
         let words = &command.words;
-        let behind = |option: &str| {
+        let after = |option: &str| {
             (2..words.len())
                 .find(|at| words[*at].eq_ignore_ascii_case(option.as_bytes()))
                 .map(|at| at + 1)
         };
-        let listed = || behind("FIELDS").map_or(words.len(), |at| at + 1);
+        let listed = || after("FIELDS").map_or(words.len(), |at| at + 1);
         let (first, step, time_at, overwrites) = match &words[0][..] {
             b"HSET" | b"HMSET" => (2, 2, None, true),
             b"HDEL" => (2, 1, None, true),
             b"HINCRBY" | b"HINCRBYFLOAT" => (2, 2, None, false),
             b"HPEXPIREAT" => (listed(), 1, Some(2), false),
             b"HPERSIST" => (listed(), 1, None, false),
-            b"HSETEX" => (listed(), 2, behind("PXAT"), behind("KEEPTTL").is_none()),
+            b"HSETEX" => (listed(), 2, after("PXAT"), after("KEEPTTL").is_none()),
             _ => return false,
         };
-        let lapses = has_passed(time_at.and_then(|at| parse(words.get(at)?)));
+        let has_expired = has_passed(time_at.and_then(|at| parse(words.get(at)?)));
         for field in words.iter().skip(first).step_by(step) {
             let hash = self.hasher.hash_one((command.database, &words[1], field));
-            if lapses {
+            if has_expired {
                 self.hashes.insert(hash);
             } else if overwrites {
                 self.hashes.remove(&hash);
@@ -99,12 +99,12 @@ impl Lapsed {
 
 /// The deadline that a command sets, if it names a point in time.
 fn deadline_ms(command: &Command) -> Option<i64> {
-    let behind = |option, unit_ms| command.option(option).map(|at| (at + 1, unit_ms));
+    let after = |option, unit_ms| command.option(option).map(|at| (at + 1, unit_ms));
     let (at, unit_ms) = match &command.words[0][..] {
         b"PEXPIREAT" => (2, 1),
         b"EXPIREAT" => (2, 1000),
         b"RESTORE" if command.option("ABSTTL").is_some() && command.words[2] != "0" => (2, 1),
-        b"SET" => behind("PXAT", 1).or(behind("EXAT", 1000))?,
+        b"SET" => after("PXAT", 1).or(after("EXAT", 1000))?,
         _ => return None,
     };
     Some(parse::<i64>(command.words.get(at)?)?.saturating_mul(unit_ms))
