@@ -6,6 +6,7 @@
 
 mod batch;
 mod channel;
+mod commands;
 mod etcd;
 mod grpc;
 #[path = "../../../crates/frontends/grpc/src/messages/mod.rs"]
@@ -45,6 +46,8 @@ pub enum Op {
     Transfer,
     /// Write every key once, then exit: fills the store before a get run.
     Load,
+    /// Send what --command says (resp only).
+    Commands,
 }
 
 /// Closed-loop load generator for etcd, TiKV (both gRPC) and RESP (Redis protocol) servers.
@@ -57,6 +60,14 @@ pub struct Args {
     pub endpoints: Vec<String>,
     #[arg(long, value_enum)]
     pub op: Op,
+    /// An operation of `--op commands`: commands that are separated by `;` and sent together. If there are several
+    /// operations, each client sends them in turn. `%r` is a random number in 0..KEYS. `%n` is a serial number, which
+    /// stays the same for one pass through the operations. Both have 12 digits
+    #[arg(long, required_if_eq("op", "commands"))]
+    pub command: Vec<String>,
+    /// The database of `--op commands`
+    #[arg(long, default_value_t = 0)]
+    pub database: u8,
     #[arg(long, default_value_t = 16)]
     pub clients: usize,
     /// Commands per round trip (resp only)
@@ -127,6 +138,12 @@ fn worker(ctx: Arc<Ctx>, thread: usize, cluster: resp::Cluster) -> Stats {
         let mine = (0..clients).filter(|id| id % threads == thread);
         let mut tasks = Vec::new();
         match ctx.args.proto {
+            Proto::Resp if ctx.args.op == Op::Commands => {
+                for id in mine {
+                    let client = commands::client(ctx.clone(), id, shared.clone());
+                    tasks.push(tokio::task::spawn_local(client));
+                }
+            }
             Proto::Resp => {
                 let cluster = Rc::new(RefCell::new(cluster));
                 for id in mine {
@@ -168,6 +185,10 @@ fn main() {
     let mut args = Args::parse();
     if args.proto == Proto::Resp && matches!(args.op, Op::Scan | Op::Transfer) {
         eprintln!("scans and transfers need --proto etcd or tikv");
+        std::process::exit(2);
+    }
+    if args.proto != Proto::Resp && args.op == Op::Commands {
+        eprintln!("commands need --proto resp");
         std::process::exit(2);
     }
     args.clients = args.clients.max(1);

@@ -319,14 +319,14 @@ fn outcome(reply: Reply) -> Outcome {
     }
 }
 
-struct Conn {
-    stream: TcpStream,
+pub struct Conn {
+    pub stream: TcpStream,
     buf: Vec<u8>,
     pos: usize,
 }
 
 impl Conn {
-    async fn open(addr: &str) -> io::Result<Conn> {
+    pub async fn open(addr: &str) -> io::Result<Conn> {
         let stream = TcpStream::connect(addr).await?;
         stream.set_nodelay(true)?;
         Ok(Conn {
@@ -353,7 +353,7 @@ impl Conn {
         Ok(())
     }
 
-    async fn replies(&mut self, n: usize, mut each: impl FnMut(Reply)) -> io::Result<()> {
+    pub async fn replies(&mut self, n: usize, mut each: impl FnMut(Reply)) -> io::Result<()> {
         for _ in 0..n {
             loop {
                 match parse(&self.buf, self.pos) {
@@ -658,7 +658,7 @@ impl RespClient {
     }
 }
 
-fn timed_out() -> io::Error {
+pub fn timed_out() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "client-side op timeout")
 }
 
