@@ -85,7 +85,7 @@ class Cluster(Nodes):
         return service
 
     def split(self, space: str, keys: list[bytes]) -> None:
-        """Adds these borders, and waits until all nodes know them."""
+        """Splits the key space at these keys, and waits until all nodes know them."""
         scheduler = self.scheduler(space)
         count = len(until("the key space is made", lambda: scheduler.ScanRegions().region_metas)) + len(keys)
         for key in keys:
