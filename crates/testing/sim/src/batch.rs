@@ -1,4 +1,4 @@
-//! Many seeds, on as many threads as wanted, and what they amount to.
+//! Runs a range of seeds on several threads and sums up the results.
 
 use std::ops::Range;
 use std::sync::Mutex;
@@ -10,38 +10,38 @@ use crate::plan::{Options, Profile};
 use crate::rng::mix;
 use crate::run::{Failure, Report, run};
 
-/// What many runs amount to.
+/// The combined results of a batch of runs.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
     /// Runs that ended.
     pub runs: u64,
-    /// Those in which something did not hold, in the order of their seeds.
+    /// The runs that violated a property, sorted by seed.
     pub failures: Vec<Failure>,
-    /// A hash over the digests of all runs that succeeded, whatever the order in which they ended.
+    /// A hash over the digests of all successful runs, independent of the order in which they ended.
     pub digest: u64,
-    /// Virtual time.
+    /// Total virtual time.
     pub virtual_us: u64,
     /// Events in the traces.
     pub events: u64,
-    /// What happened.
+    /// The sum of the runs' counters.
     pub counts: Counts,
-    /// Operations of clients, each of which was judged.
+    /// Client operations, each of which was checked.
     pub operations: u64,
-    /// Of those, how many have an unknown outcome.
+    /// Client operations with an unknown outcome.
     pub unknown: u64,
     /// Runs whose history as a whole was beyond the linearizability checker's budget.
     pub unjudged: u64,
     /// The fewest operations of a run, and the fewest faults.
     pub least: Option<(u64, u64)>,
-    /// The slowest recovery, until writes went through everywhere.
+    /// The longest time that a run needed after the faults until writes succeeded through every node.
     pub progress_us_max: u64,
-    /// From then until the placement had come about.
+    /// The longest time that a run needed to reach the configured replica placement.
     pub settled_us_max: u64,
-    /// And from then until all replicas were equal.
+    /// The longest time that a run needed, once replicas were placed, for the remaining liveness checks.
     pub convergence_us_max: u64,
     /// Wall time of the slowest run, and its seed.
     pub slowest: (Duration, u64),
-    /// Wall time of all.
+    /// Wall time of the whole batch.
     pub wall: Duration,
 }
 
@@ -66,19 +66,19 @@ impl Summary {
     }
 }
 
-/// How many seeds are run.
+/// A range of seeds to simulate.
 #[derive(Clone, Debug)]
 pub struct Batch {
-    /// Which.
+    /// The seeds.
     pub seeds: Range<u64>,
-    /// On how many threads; the results do not depend on it.
+    /// The number of threads. The result of a seed does not depend on it.
     pub threads: usize,
     /// Go on after a failure.
     pub keep_going: bool,
 }
 
 impl Batch {
-    /// Simulates them all, or until one fails.
+    /// Simulates all seeds. Stops at the first failure unless `keep_going` is set.
     #[must_use]
     pub fn run(&self, profile: Profile, options: &Options) -> Summary {
         let began = Instant::now();

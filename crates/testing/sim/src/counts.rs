@@ -1,6 +1,6 @@
-//! What happened in numbers.
+//! Counters of what happened in a run. Tests use them to make sure that the seeds still reach the interesting cases.
 
-/// Declares numbers that can be added up over runs.
+/// Declares a struct of counters that can be summed over runs.
 macro_rules! counts {
     ($(#[$about:meta])* $name:ident { $($(#[$doc:meta])* $field:ident: $number:ty,)* }) => {
         $(#[$about])*
@@ -18,17 +18,17 @@ macro_rules! counts {
 }
 
 counts! {
-    /// What happened in numbers.
+    /// Counters of what happened in a run.
     Counts {
         /// Messages delivered.
         messages: u64,
-        /// Turns.
+        /// Iterations of the nodes' event loops.
         turns: u64,
         /// Starts of processes.
         starts: u64,
         /// Deaths of processes.
         deaths: u64,
-        /// Faults that struck.
+        /// Faults injected.
         faults: u64,
         /// Entries applied, on all replicas.
         applied: u64,
@@ -42,19 +42,19 @@ counts! {
         elections: u64,
         /// Digests compared.
         digests: u64,
-        /// Collections that were spread when a replica's rows were checked.
+        /// Collections that were stored in several rows when a replica's rows were checked.
         spread: u64,
-        /// What was judged of groups of keys.
+        /// Checked operations on key groups.
         groups: GroupCounts,
-        /// What was judged of scripts, waits and messages.
+        /// Checked scripts, blocking commands and pub/sub messages.
         queues: QueueCounts,
-        /// What was judged of ordered keys.
+        /// Checked operations on ordered (TiKV) keys.
         ordered: OrderedCounts,
-        /// What was judged of transactions over shards.
+        /// Checked cross-shard transactions.
         transactions: TransactionCounts,
         /// Times that a disk was found to be nearly full.
         filled: u64,
-        /// What became of the placement.
+        /// Changes of the placement.
         placement: PlacementCounts,
         /// How often certain paths of the product were taken.
         coverage: Coverage,
@@ -66,7 +66,7 @@ counts! {
 }
 
 counts! {
-    /// Coverage marks: how often a run has taken paths that no property would miss if no seed reached them any more.
+    /// Coverage counters for code paths that could drop out of all seeds without any property failing.
     Coverage {
         /// Requests that the sessions of Redis clients have made of their stores.
         session_requests: u64,
@@ -90,11 +90,11 @@ counts! {
 }
 
 counts! {
-    /// Damage to stored data and its repair, in numbers.
+    /// Counters of damage to stored data and of its repair.
     DamageCounts {
         /// Logs in which bits flipped.
         flipped_logs: u64,
-        /// How many of these logs were written by several workers.
+        /// Logs with flipped bits that were written by several workers.
         flipped_with_workers: u64,
         /// Logs that were lost.
         lost_logs: u64,
@@ -110,37 +110,37 @@ counts! {
         restarts: u64,
         /// Replicas that have left quarantine.
         rebuilt: u64,
-        /// How many of these replicas did not know their shard's members when they entered it.
+        /// Rebuilt replicas that did not know their shard's members when they entered quarantine.
         rebuilt_after_changes: u64,
     }
 }
 
 counts! {
-    /// What happened while links were cut, in numbers.
+    /// Counters of what happened while links were cut.
     LinkCounts {
-        /// Links that stayed cut through all checks of the second phase.
+        /// Links that stayed cut during the whole liveness phase.
         lasting_cuts: u64,
         /// Lasting cuts that began without a reset, in one direction or in both.
         silent_cuts: u64,
         /// Messages that arrived through a third node.
         relayed: u64,
-        /// Nodes that served commands over shards during a lasting cut.
+        /// Nodes that served cross-shard commands during a lasting cut.
         nodes_served: u64,
     }
 }
 
 counts! {
-    /// Operations on groups of keys that the model has accepted, in numbers.
+    /// Counters of the operations on key groups that the Redis model accepted.
     GroupCounts {
-        /// All of them.
+        /// All accepted operations.
         judged: u64,
-        /// Those in the databases from 1 on.
+        /// Operations in databases other than 0.
         in_databases: u64,
         /// Transactions in which a command failed.
         partly_failed: u64,
         /// Transactions that ran after WATCH.
         watches_held: u64,
-        /// Transactions that WATCH kept from running.
+        /// Transactions that WATCH aborted.
         watches_broken: u64,
         /// Whole groups for which the checker's budget did not suffice.
         unjudged: u64,
@@ -148,7 +148,7 @@ counts! {
 }
 
 counts! {
-    /// What was judged of scripts, waits and messages, in numbers.
+    /// Counters of checked scripts, blocking commands and pub/sub messages.
     QueueCounts {
         /// Writes with scripts that ran.
         scripts: u64,
@@ -156,23 +156,23 @@ counts! {
         cut_off: u64,
         /// Blocking commands that found something.
         pops: u64,
-        /// Writes that got their answer by a repeat, after an attempt without an outcome.
+        /// Writes that were answered on a retry, after an attempt with an unknown outcome.
         repeated: u64,
         /// Entries whose messages were delivered.
         messages: u64,
         /// Times that a node got messages only when they were sent again.
         late: u64,
-        /// Messages whose order at a subscriber was judged.
+        /// Messages whose order at a subscriber was checked.
         ordered: u64,
         /// Keys whose expiry was delivered.
         expired: u64,
-        /// Lines of waits that were served in order in the last phase.
+        /// Queues of blocked clients that were served in order in the liveness phase.
         lines: u64,
     }
 }
 
 counts! {
-    /// What was judged of ordered keys, in numbers.
+    /// Counters of checked operations on ordered (TiKV) keys.
     OrderedCounts {
         /// Transactions that wrote and committed.
         commits: u64,
@@ -182,7 +182,7 @@ counts! {
         unknown: u64,
         /// Clients that died in a transaction.
         deaths: u64,
-        /// Transactions and snapshots that the safe point had passed.
+        /// Transactions and snapshots that were older than the garbage collection safe point.
         too_old: u64,
         /// Splits at a key.
         splits: u64,
@@ -192,7 +192,7 @@ counts! {
 }
 
 counts! {
-    /// What was judged of transactions over shards, in numbers.
+    /// Counters of checked cross-shard transactions.
     TransactionCounts {
         /// Writes that were done.
         writes: u64,
@@ -212,45 +212,45 @@ counts! {
         backups: u64,
         /// Transactions that wrote after WATCH.
         watches_held: u64,
-        /// Transactions that WATCH kept from running.
+        /// Transactions that WATCH aborted.
         watches_broken: u64,
-        /// Writes that got their reply by a repeat.
+        /// Writes that got their reply on a retry.
         repeats: u64,
-        /// Writes whose status was told.
+        /// Writes whose outcome was learned from a status query.
         statuses: u64,
         /// Locks that were seen to expire, and whose leader's clock was known.
         locks_expired: u64,
-        /// Faults that were aimed at a step of a batch.
+        /// Faults that were aimed at a step of a cross-shard batch.
         strikes: u64,
         /// Sets of keys, each with a history of its own.
         histories: u64,
-        /// Those for which the search gave up.
+        /// Histories for which the linearizability checker ran out of budget.
         unjudged: u64,
     }
 }
 
 counts! {
-    /// What became of the placement, in numbers.
+    /// Counters of placement changes.
     PlacementCounts {
-        /// Configs in which groups came.
+        /// Configs that added groups.
         joins: u64,
-        /// Configs from which groups went.
+        /// Configs that removed groups.
         leaves: u64,
-        /// Shards that got another group.
+        /// Shards that moved to another group.
         moves: u64,
         /// Configs in which the stores of a group changed.
         regroups: u64,
-        /// Stores that were to be emptied.
+        /// Stores that began to drain.
         drains: u64,
         /// Stores that were removed.
         removals: u64,
-        /// Machines that became stores.
+        /// Spare machines that joined as stores.
         births: u64,
         /// Times that a removed store was told so.
         told_gone: u64,
-        /// Strikes at the controller's leader in the middle of a change.
+        /// Faults aimed at the controller's leader in the middle of a change.
         controllers_struck: u64,
-        /// Strikes at other stores in the middle of a change.
+        /// Faults aimed at other stores in the middle of a change.
         others_struck: u64,
     }
 }

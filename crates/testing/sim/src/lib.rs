@@ -1,9 +1,12 @@
-//! The deterministic simulator: a whole cluster in one thread on virtual time, all of it decided by one seed.
+//! Deterministic simulation testing, in the style of FoundationDB and TigerBeetle's VOPR. A whole cluster runs in one
+//! thread on virtual time, and one seed decides every random choice, so any failure can be replayed exactly.
 //!
-//! The code that is simulated is the code that runs in production: [`quorate_store::Store`], the consensus core
-//! under it, the sessions of Redis clients above it, and the real Raft log on a simulated disk. Clocks, network, disks, the state engine and the clients
-//! are the simulator's, and hostile. After every step the properties of `oracle` are checked, every answer is
-//! judged by `judge`, and after a phase with faults the cluster must recover.
+//! The simulator runs production code: [`quorate_store::Store`], the Raft core below it, the Redis sessions above it,
+//! and the real Raft log. It replaces the clocks, the network, the disks, the state engine and the clients.
+//!
+//! A run has two phases. In the *safety phase*, workloads run while faults are injected. Oracles check invariants after
+//! every step, and checkers validate the history that clients observe. In the *liveness phase*, the faults stop and the
+//! cluster must recover within a bounded virtual time.
 //!
 //! ```
 //! use quorate_sim::{Options, Profile, run};
@@ -14,21 +17,21 @@
 //!
 //! | module | subject |
 //! | --- | --- |
-//! | `plan` | what a seed stands for |
-//! | `cluster` | machines, the processes on them, the network between them and the clients' connections, on virtual time |
-//! | `workload`, `load` | clients: what they ask, and when |
-//! | `judge` | what clients may see |
-//! | `queues` | clients with scripts, waits, streams and messages, and what they may see |
-//! | `ordered` | clients of ordered keys, and what they may see |
-//! | `transactions` | clients with transactions over shards, and what they may see |
-//! | `operators` | requests that are no client's |
-//! | `oracle` | what must hold after every step |
-//! | `faults` | the first phase: what strikes |
-//! | `heal` | the second phase: the cluster must recover |
-//! | `world` | takes each event to the parts that it concerns |
-//! | [`script`] | worlds in which a test decides what happens |
-//! | `run`, `trace`, `panics` | one seed from start to end, its record, and what stopped it |
-//! | `batch`, `shrink` | many seeds; a failing one made smaller |
+//! | `plan` | the parameters of a run, derived from its seed |
+//! | `cluster` | simulated machines, processes, network and client connections |
+//! | `workload`, `load` | the key-value workload: what clients send, and when |
+//! | `checker` | checkers for that workload's history |
+//! | `queues` | workload and checkers for scripts, blocking commands, streams and pub/sub |
+//! | `ordered` | workload and checkers for ordered (TiKV) keys |
+//! | `transactions` | workload and checkers for cross-shard transactions |
+//! | `operators` | administrative requests |
+//! | `oracle` | invariants that are checked after every step |
+//! | `faults` | fault injection in the safety phase |
+//! | `heal` | the liveness phase |
+//! | `world` | the event loop that connects all of these |
+//! | [`script`] | the API for tests that control a cluster step by step |
+//! | `run`, `trace`, `panics` | running one seed, its trace, and catching panics |
+//! | `batch`, `shrink` | running many seeds, and shrinking a failing run |
 
 mod batch;
 mod cluster;

@@ -1,4 +1,4 @@
-//! The clients of a seed at work: when they ask, and what they do after an answer.
+//! Connects the key-value workload to the event loop: schedules each client's next request and delivers the answers.
 
 use quorate_store::{ClientOutcome, ClientRequest, RequestId};
 
@@ -8,12 +8,12 @@ use crate::workload::{Todo, Workload};
 
 pub(crate) struct Load {
     pub(crate) workload: Workload,
-    /// Tasks of the last phase that are not done.
+    /// The number of unfinished tasks of the liveness phase.
     tasks: usize,
 }
 
 impl Load {
-    /// Its clients begin in the first virtual moments.
+    /// Schedules each client's first request within 200 virtual milliseconds.
     pub(crate) fn new(workload: Workload, sim: &mut Sim) -> Self {
         for client in 0..workload.clients() {
             let after_us = sim.rng.below(200_000);
@@ -22,7 +22,7 @@ impl Load {
         Self { workload, tasks: 0 }
     }
 
-    /// A client asks, unless all nodes that are tried are down.
+    /// Sends a client's next request, or tries again later if the chosen nodes are down.
     pub(crate) fn ask(&mut self, cluster: &mut Cluster, asker: Asker) {
         if let Asker::Last(task) = asker {
             return self.last(cluster, task);
@@ -47,7 +47,7 @@ impl Load {
         }
     }
 
-    /// The last phase wants these tasks done.
+    /// Schedules the final reads or writes of the liveness phase.
     pub(crate) fn begin(&mut self, sim: &mut Sim, tasks: Vec<LastTask>) {
         self.tasks = tasks.len();
         for task in tasks {
@@ -56,12 +56,11 @@ impl Load {
         }
     }
 
-    /// Tasks of the last phase that are not done.
     pub(crate) fn tasks_left(&self) -> usize {
         self.tasks
     }
 
-    /// Asks for a task of the last phase, later if its node is down.
+    /// Sends the request for a task of the liveness phase, or postpones it if its node is down.
     fn last(&mut self, cluster: &mut Cluster, task: LastTask) {
         if let LastTask::Write { node, .. } = task
             && !cluster.nodes[node].is_up()
@@ -72,14 +71,14 @@ impl Load {
         self.act(cluster);
     }
 
-    /// A command of Quorate's client goes on.
+    /// Resumes a command that runs through the client library's retry logic.
     pub(crate) fn go_on(&mut self, cluster: &mut Cluster, command: u64) -> Result<(), Violation> {
         self.workload.go_on(cluster.sim.now_us, command, &cluster.nodes)?;
         self.act(cluster);
         Ok(())
     }
 
-    /// Does what the clients want done.
+    /// Carries out the workload's pending actions.
     fn act(&mut self, cluster: &mut Cluster) {
         for todo in self.workload.take_todo() {
             match todo {
@@ -93,7 +92,7 @@ impl Load {
         }
     }
 
-    /// A request ended: its client thinks, the last phase goes on.
+    /// Schedules what follows a finished request: the client's next request, or a retry of a failed final task.
     fn ended(&mut self, sim: &mut Sim, asker: Asker, ok: bool) {
         match asker {
             Asker::Client(client) => {
@@ -111,7 +110,6 @@ impl Load {
         }
     }
 
-    /// A node answers.
     pub(crate) fn answered(
         &mut self,
         cluster: &mut Cluster,
@@ -124,7 +122,7 @@ impl Load {
         Ok(())
     }
 
-    /// A node died.
+    /// Tells the workload that a node died with requests in flight.
     pub(crate) fn lost(&mut self, cluster: &mut Cluster, node: usize) -> Result<(), Violation> {
         self.workload.lost(node)?;
         self.act(cluster);
@@ -145,7 +143,7 @@ fn ask_later(sim: &mut Sim, after_us: u64, asker: Asker) {
     sim.after(after_us, Event::Ask(next));
 }
 
-/// A request reaches its node.
+/// Records a request in the trace and hands it to its node.
 fn issue(cluster: &mut Cluster, node: usize, request: ClientRequest) {
     cluster.sim.record(&[10, node as u64, request.id.0], || {
         let (id, target, body) = (request.id.0, &request.target, &request.body);

@@ -1,17 +1,18 @@
-//! Panics of the code under test: a property that failed, reported like any other one.
+//! Catches panics in the code under test, so that a failed assertion is reported like any other violated property.
 
 use std::cell::{Cell, RefCell};
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;
 
 thread_local! {
-    /// A simulation runs on this thread.
+    /// Whether a simulation is running on this thread.
     static IS_WATCHED: Cell<bool> = const { Cell::new(false) };
-    /// What the last panic said, and where.
+    /// The message and source location of the last panic.
     static SAID: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// Runs `simulate`. A panic becomes its text and place, and is not printed. That holds also for one that the store has contained.
+/// Runs `simulate`, and returns a panic's message and location instead of printing them. A panic that the store catches
+/// itself is an error too.
 pub(crate) fn caught<T>(simulate: impl FnOnce() -> T) -> Result<T, String> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {

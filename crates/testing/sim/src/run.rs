@@ -1,4 +1,4 @@
-//! One seed from start to end, and how it is reported.
+//! Runs one seed through the safety and liveness phases, and reports the result.
 
 use std::fmt;
 
@@ -11,20 +11,20 @@ use crate::violation::Violation;
 use crate::workload::Outcomes;
 use crate::world::World;
 
-/// The property that a panic breaks.
+/// The property that a panic violates.
 const ASSERTION: &str = "no assertion fails";
 
-/// How many times its planned length the phase with faults lasts at most, for clients that got little done.
+/// The safety phase is extended to at most this multiple of its planned length if clients completed too few operations.
 const LONGEST: u64 = 8;
 
-/// A simulation in which everything held.
+/// The result of a run that violated no property.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Report {
     /// Its seed.
     pub seed: u64,
     /// Its profile.
     pub profile: Profile,
-    /// Stores.
+    /// The number of stores.
     pub nodes: u64,
     /// A hash over everything that happened: equal for equal seeds.
     pub digest: u64,
@@ -32,35 +32,35 @@ pub struct Report {
     pub events: u64,
     /// Virtual microseconds simulated.
     pub virtual_us: u64,
-    /// What happened.
+    /// Counters of what happened.
     pub counts: Counts,
     /// How requests ended.
     pub outcomes: Outcomes,
-    /// How fast the cluster recovered; none if it was stopped before.
+    /// How fast the cluster recovered. `None` if the run was stopped early.
     pub recovery: Option<Recovery>,
 }
 
-/// A simulation in which something did not hold.
+/// The result of a run that violated a property.
 #[derive(Clone, Debug)]
 pub struct Failure {
     /// Its seed.
     pub seed: u64,
     /// Its profile.
     pub profile: Profile,
-    /// What was fixed by the caller.
+    /// The options that the caller set.
     pub options: Options,
-    /// What the seed stood for.
+    /// The parameters derived from the seed.
     pub plan: Plan,
-    /// Virtual microseconds at which it was seen.
+    /// The virtual time of the violation, in microseconds.
     pub at_us: u64,
-    /// The numbers of the faults that had struck.
+    /// The sequence numbers of the faults injected until then.
     pub strikes: Vec<u64>,
-    /// The property.
+    /// The violated property.
     pub violation: Violation,
 }
 
 impl Failure {
-    /// What makes two failures the same one: the property, and for an assertion its place.
+    /// Identifies a failure for shrinking: the property, and for an assertion also its source location.
     pub(crate) fn signature(&self) -> (&'static str, &str) {
         let place = if self.violation.property == ASSERTION {
             self.violation.detail.lines().next().unwrap_or_default()
@@ -70,7 +70,7 @@ impl Failure {
         (self.violation.property, place)
     }
 
-    /// The command that replays it with a trace.
+    /// The command line that replays this run with a trace.
     #[must_use]
     pub fn replay(&self) -> String {
         format!(
@@ -99,7 +99,7 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// Simulates a seed: a phase with faults, then healing, then everything is judged.
+/// Simulates one seed: the safety phase with faults, the liveness phase, and the final history checks.
 ///
 /// # Errors
 ///
@@ -108,7 +108,7 @@ pub fn run(seed: u64, profile: Profile, options: &Options) -> Result<Report, Box
     run_recorded(seed, profile, options).0
 }
 
-/// The same, and what the clients saw until the end or until something did not hold.
+/// Like [`run`], but also returns the clients' history up to the end of the run or the violation.
 ///
 /// # Errors
 ///
@@ -119,7 +119,7 @@ pub fn run_recorded(
     options: &Options,
 ) -> (Result<Report, Box<Failure>>, History) {
     let plan = Plan::derive(seed, profile, options);
-    // Outside of what may panic, so that it can tell afterwards how far it came.
+    // The world is created outside of the closure, so that its state can still be reported after a panic.
     let mut world = World::new(seed, plan.clone(), options.trace.clone());
     world.stop_at(options.until_us);
     let result = panics::caught(|| both_phases(&mut world, &plan))
@@ -150,7 +150,8 @@ pub fn run_recorded(
     (result, history)
 }
 
-/// Faults, for as long as the plan says and until the clients have asked enough; then healing.
+/// Runs the safety phase for its planned time and until the clients have done enough operations, then the liveness
+/// phase.
 fn both_phases(world: &mut World, plan: &Plan) -> Result<Option<Recovery>, Violation> {
     if plan.uses(Fault::LastingCut) {
         world.run_until(plan.fault_us / 3 * 2)?;

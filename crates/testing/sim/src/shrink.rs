@@ -1,14 +1,13 @@
-//! Makes a failing run smaller: leaves out kinds of faults, single faults, clients, nodes and shards as long as
-//! the same property fails, and ends it where it fails.
+//! Shrinks a failing run. The shrinker removes fault kinds, single faults, clients, nodes and shards for as long as the
+//! same property still fails, and stops the run at the failure.
 //!
-//! Every smaller run is said by [`Options`], so it can be replayed from the command line. Faults and clients
-//! have draws of their own, so those that are left do what they did before; what the cluster makes of it is
-//! another history, and most attempts fail to fail.
+//! Each smaller run is described by [`Options`], so it can be replayed from the command line. Faults and clients have
+//! their own random streams, so the remaining ones make the same choices as before. The cluster still reacts
+//! differently, and most attempts do not reproduce the failure.
 
 use crate::plan::{Fault, Options};
 use crate::run::{Failure, run};
 
-/// Makes failing runs smaller.
 struct Shrinker<'a> {
     failure: Failure,
     attempts: u64,
@@ -16,8 +15,7 @@ struct Shrinker<'a> {
     try_run: &'a mut dyn FnMut(&Options) -> Option<Failure>,
 }
 
-/// Makes a failure smaller, with at most `attempts_max` runs. Returns the smallest found and how many runs it
-/// took.
+/// Shrinks a failure with at most `attempts_max` runs. Returns the smallest failure found and the number of runs used.
 #[must_use]
 pub fn shrink(failure: &Failure, attempts_max: u64) -> (Failure, u64) {
     let (seed, profile) = (failure.seed, failure.profile);
@@ -68,15 +66,15 @@ impl Shrinker<'_> {
         }
     }
 
-    /// What comes after the failure is not needed. This is the same run, so it is not tried. Virtual time ends
-    /// behind the moment of the failure, in which something is looked at.
+    /// Stops the run one microsecond after the failure, so that the failing check still happens. This does not change
+    /// the run, so it needs no attempt.
     fn end_where_it_fails(&mut self) {
         self.failure.options.until_us = Some(self.failure.at_us + 1);
     }
 
     fn options(&self) -> Options {
         Options {
-            // Another history fails at another time.
+            // A changed run fails at a different time.
             until_us: None,
             ..self.failure.options.clone()
         }
@@ -111,7 +109,7 @@ impl Shrinker<'_> {
         }
     }
 
-    /// Leaves out runs of faults, half as long each time.
+    /// Tries to skip ranges of consecutive faults, halving the range length in each pass (delta debugging).
     fn drop_faults(&mut self) {
         let mut len = self.failure.strikes.len().div_ceil(2);
         while len > 0 {
@@ -132,7 +130,7 @@ impl Shrinker<'_> {
         }
     }
 
-    /// Halves a number as long as that works, then takes one away.
+    /// Lowers a parameter by half, or else by one, for as long as the run still fails.
     fn lower(&mut self, field: fn(&mut Options) -> &mut Option<u64>, value: fn(&Failure) -> u64) {
         loop {
             let now = value(&self.failure);
@@ -167,7 +165,7 @@ impl Shrinker<'_> {
         }
     }
 
-    /// A failure in the last phase needs less of the first.
+    /// Halves the safety phase for as long as the failure comes after it.
     fn shorten(&mut self) {
         while self.failure.at_us > self.failure.plan.fault_us && self.failure.plan.fault_us > 1_000_000 {
             let options = Options {

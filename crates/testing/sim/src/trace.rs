@@ -1,11 +1,12 @@
-//! What happened, in order: always as a digest, as readable lines when asked for.
+//! The event trace of a run. Events are always hashed into a digest, which tests of determinism compare. Readable lines
+//! are only formatted on request.
 
 use std::fmt;
 use std::sync::Arc;
 
 use crate::rng::mix;
 
-/// Takes the lines of a readable trace.
+/// Receives the lines of a readable trace.
 #[derive(Clone)]
 pub struct Sink(Arc<dyn Fn(&str) + Send + Sync>);
 
@@ -22,7 +23,6 @@ impl fmt::Debug for Sink {
     }
 }
 
-/// The record of a simulation.
 #[derive(Debug)]
 pub(crate) struct Trace {
     digest: u64,
@@ -39,7 +39,7 @@ impl Trace {
         }
     }
 
-    /// Records an event by the numbers that tell it from others, and by its line.
+    /// Records an event. `words` go into the digest, and `line` is only called if there is a sink.
     pub(crate) fn event(&mut self, now_us: u64, words: &[u64], line: impl FnOnce() -> String) {
         self.events += 1;
         self.digest = words

@@ -1,13 +1,13 @@
-//! What a run fails with.
+//! The error that oracles and checkers return.
 
 use std::fmt::Display;
 
-/// A property that does not hold.
+/// A violated property.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// Which one.
+    /// The property's name.
     pub property: &'static str,
-    /// How it was seen.
+    /// What was observed.
     pub detail: String,
 }
 
@@ -16,7 +16,7 @@ impl Violation {
         Self { property, detail }
     }
 
-    /// The state engine cannot be read.
+    /// The violation for a state engine that cannot be read.
     pub(crate) fn unreadable(error: impl Display) -> Self {
         Self::new("the state engine can be read", error.to_string())
     }

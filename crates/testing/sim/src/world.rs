@@ -1,5 +1,5 @@
-//! The world: a cluster, those who ask something of it, the faults that strike it and the oracles that look on, all in one thread
-//! and decided by one seed. It takes each event to the parts that it concerns.
+//! The simulator's event loop. A [`World`] owns the cluster, the workloads, the fault injector and the oracles. It
+//! takes events from one queue in virtual time order and dispatches each to the parts that it concerns.
 
 use quorate_proto::{PeerMessage, Service};
 use quorate_storage::{ClusterId, Identity, Incarnation, StoreId};
@@ -21,25 +21,25 @@ use crate::transactions::Transactions;
 use crate::violation::Violation;
 use crate::workload::{Outcomes, Workload};
 
-/// A simulated cluster.
+/// A simulated cluster with its clients, faults and oracles.
 pub struct World {
     pub(crate) cluster: Cluster,
     pub(crate) oracles: Oracles,
-    /// The clients of the seed.
+    /// The randomly generated key-value clients.
     pub(crate) load: Load,
-    /// The clients of a script.
+    /// The clients of a scripted test.
     pub(crate) callers: Callers,
     pub(crate) queues: Queues,
     pub(crate) ordered: Ordered,
     pub(crate) transactions: Transactions,
     pub(crate) operators: Operators,
     pub(crate) faults: Faults,
-    /// Where virtual time ends.
+    /// The virtual time at which the run stops.
     end_us: u64,
 }
 
 impl World {
-    /// A cluster with empty disks; its nodes start in the first virtual moments.
+    /// Creates a cluster with empty disks and schedules the start of its nodes.
     #[must_use]
     pub fn new(seed: u64, plan: Plan, sink: Option<Sink>) -> Self {
         let mut rng = Rng::new(seed);
@@ -84,7 +84,7 @@ impl World {
         self.cluster.sim.now_us
     }
 
-    /// What happened so far, in numbers.
+    /// The counters so far.
     #[must_use]
     pub fn counts(&self) -> Counts {
         let mut transactions = self.transactions.counts();
@@ -114,17 +114,17 @@ impl World {
         self.cluster.sim.trace.digest()
     }
 
-    /// Virtual time ends here, if given.
+    /// Sets the virtual time at which the run stops.
     pub(crate) fn stop_at(&mut self, until_us: Option<u64>) {
         self.end_us = until_us.unwrap_or(u64::MAX);
     }
 
-    /// Whether virtual time has ended.
+    /// Whether the stop time was reached.
     pub(crate) fn is_over(&self) -> bool {
         self.now_us() >= self.end_us
     }
 
-    /// Lets virtual time pass.
+    /// Processes events up to the virtual time `until_us`.
     ///
     /// # Errors
     ///
@@ -140,8 +140,8 @@ impl World {
         }
     }
 
-    /// What parts have done and others must know: operators have chosen where shards are, processes have ended and with them
-    /// the requests that they had.
+    /// Propagates side effects between the parts: operators' placement choices, finished requests, and the deaths of
+    /// processes.
     fn hand_on(&mut self) -> Result<(), Violation> {
         for shard in self.operators.shards.changed.drain(..) {
             self.oracles.tolerance.wished(shard);
@@ -149,7 +149,7 @@ impl World {
         for command in self.operators.placement.asked.drain(..) {
             self.oracles.tolerance.asked(&command);
         }
-        // Before the deaths: a node may have replied in its last turn.
+        // Replies come before deaths, because a node may have replied in its last turn.
         while let Some((node, id, outcome)) = self.cluster.requests.ended.pop_front() {
             self.answered(node, id, &outcome)?;
         }
@@ -225,7 +225,7 @@ impl World {
         Ok(())
     }
 
-    /// A message arrives; it counts if its connection is still open.
+    /// Delivers a message, unless its connection was closed in the meantime.
     fn deliver(&mut self, (from, sender): (usize, usize), to: usize, number: u64, message: PeerMessage) {
         let cluster = &mut self.cluster;
         if cluster.arrives(from, to, number, &message) {
@@ -240,7 +240,8 @@ impl World {
         }
     }
 
-    /// A process takes what came in, and all parts that it concerns are told what it did.
+    /// Runs one turn (one iteration of a node's event loop), and shows its effects to the oracles, the fault injector
+    /// and the workloads.
     fn turn(&mut self, node: usize) -> Result<(), Violation> {
         let cluster = &mut self.cluster;
         let Some(mut turn) = cluster.nodes[node].turn(&mut cluster.sim) else {
@@ -274,7 +275,7 @@ impl World {
         Ok(())
     }
 
-    /// A node answers a request.
+    /// Routes an answer to the workload that owns its request id.
     fn answered(&mut self, node: usize, id: RequestId, outcome: &ClientOutcome) -> Result<(), Violation> {
         let sim = &mut self.cluster.sim;
         let is_done = matches!(outcome, ClientOutcome::Done(_));
@@ -295,7 +296,7 @@ impl World {
     }
 }
 
-/// What the cluster begins with, and all its machines: also those that come later, which get their identity then.
+/// Creates the bootstrap configuration and all machines. Machines that join later get their incarnation when they join.
 fn machines(plan: &Plan, rng: &mut Rng) -> (Bootstrap, Vec<Node>) {
     let cluster = ClusterId(u128::from(rng.next_u64()));
     let nodes = (0..plan.nodes + plan.spares).map(|at| {
@@ -319,7 +320,7 @@ fn machines(plan: &Plan, rng: &mut Rng) -> (Bootstrap, Vec<Node>) {
     (bootstrap, nodes)
 }
 
-/// The shards with slots, and which they have.
+/// The initial shards that own slots, with their spans.
 fn first_routes(bootstrap: &Bootstrap) -> Vec<ShardRoute> {
     let stores = bootstrap.stores.iter();
     let all = stores.flat_map(|store| bootstrap.descriptors(*store));

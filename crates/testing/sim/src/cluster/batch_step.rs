@@ -1,16 +1,17 @@
-//! The steps of a transaction over shards, as messages and entries show them. Faults and scenes aim at them.
+//! Recognizes the steps of a cross-shard batch (two-phase commit) in messages and log entries, so that faults and
+//! scripted tests can target them.
 
 use quorate_proto::{Command, ForwardBody, Op, PeerMessage, Query};
 use quorate_raft::{Entry, Payload};
 
-/// A step of a transaction over shards.
+/// A step of a cross-shard batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BatchStep {
-    /// The coordinator holds slots, and reads.
+    /// The coordinator locks slots and reads them.
     LockSlots,
-    /// It lets go of a shard that it has only read.
+    /// The coordinator unlocks a shard that it has only read.
     Release,
-    /// A shard keeps the writes aside.
+    /// A shard stores the writes without applying them.
     Prepare,
     /// The coordinator commits.
     Decide,
@@ -18,9 +19,9 @@ pub enum BatchStep {
     Finish,
     /// A prepared shard asks for the decision.
     Question,
-    /// An MGET reads.
+    /// The optimistic read of a cross-shard MGET.
     OptimisticRead,
-    /// It asks whether that has changed.
+    /// The validation that the optimistically read keys have not changed.
     ValidateRead,
 }
 

@@ -1,4 +1,5 @@
-//! What clients do with their connections, and what a node's turn means for them.
+//! The cluster's interface for Redis clients: opening connections, sending commands or requests, and collecting replies
+//! after a turn.
 
 use quorate_proto::Feature;
 use quorate_resp::client::ClientLimits;
@@ -13,21 +14,21 @@ use crate::violation::Violation;
 
 /// For clients that write RESP commands and read the replies themselves.
 impl Cluster {
-    /// `None` unless the node is up and has switched to atomic commands.
+    /// Opens a connection. Returns `None` unless the node is up and has switched to atomic commands.
     pub(crate) fn open_connection(&mut self, node: usize) -> Option<Connection> {
         let process = self.nodes[node].process.as_ref()?;
         let is_atomic = process.stores().all(|store| store.is_atomic());
         is_atomic.then(|| self.connections.open(&mut self.nodes, node, RouteMode::Proxy))
     }
 
-    /// Commands reach a node, all at once.
+    /// Sends commands as one pipeline.
     pub(crate) fn send_commands(&mut self, connection: Connection, commands: &[Vec<String>]) {
         let limits = self.sim.plan.transactions.unwrap_or_default().limits;
         self.connections
             .send((&mut self.sim, &mut self.nodes), connection, commands, limits);
     }
 
-    /// The client closes a connection, and its node notices.
+    /// Closes a connection so that its node notices.
     pub(crate) fn close_connection(&mut self, connection: Connection) {
         self.signal(connection, Arrival::HangUp);
     }
@@ -38,10 +39,10 @@ impl Cluster {
     }
 }
 
-/// For clients that make requests and judge outcomes.
+/// For clients that send `ClientRequest`s and check their outcomes.
 impl Cluster {
-    /// Sends a request to a node that is up, as Redis commands on the connection of its stream. A request for which there
-    /// is no command goes straight to the store, as those of the HTTP API do.
+    /// Sends a request to a running node, as Redis commands on the connection of its stream. A request that has no
+    /// Redis command goes straight to the store, like those of the HTTP API.
     pub(crate) fn request(&mut self, node: usize, request: ClientRequest) {
         let Some((database, commands)) = translation::commands_of(&request) else {
             return self.input(node, Input::Client(request));
@@ -70,14 +71,14 @@ impl Cluster {
             .send((&mut self.sim, &mut self.nodes), connection, &lines, limits);
     }
 
-    /// The connection of a request is gone, and its node does not notice.
+    /// Drops the connection of a request without its node noticing.
     pub(crate) fn vanish(&mut self, id: RequestId) {
         if let Some(connection) = self.requests.connection_of(id) {
             self.requests.abandon(connection);
         }
     }
 
-    /// The connection of a request is gone, and its node knows.
+    /// Closes the connection of a request so that its node notices.
     pub(crate) fn hang_up(&mut self, id: RequestId) {
         if let Some(connection) = self.requests.connection_of(id) {
             self.requests.abandon(connection);
@@ -94,8 +95,8 @@ impl Cluster {
 }
 
 impl Cluster {
-    /// Brings the clients what the sessions of a node have done in a turn. Returns whether a client that reads replies
-    /// itself may have something new.
+    /// Delivers a turn's replies and closed connections to the clients. Returns whether a client that reads raw replies
+    /// may have something new.
     pub(crate) fn reach_clients(&mut self, turn: &mut Turn) -> Result<bool, Violation> {
         for (connection, run) in &turn.runs {
             self.requests.made(*connection, run);
@@ -116,7 +117,7 @@ impl Cluster {
         Ok(has_news)
     }
 
-    /// A process has ended, and its connections with it.
+    /// Closes the connections of a process that ended.
     pub(super) fn lose_clients(&mut self, node: usize) {
         for connection in self.connections.lost(node) {
             self.requests.forget(connection);

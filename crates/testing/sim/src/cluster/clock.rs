@@ -1,5 +1,5 @@
-//! A node's two clocks. The monotonic one drifts, within the stated bound unless a fault says otherwise; the
-//! wall clock drifts as well, and jumps.
+//! A node's simulated monotonic and wall clocks. Both drift, within the configured bound unless a fault exceeds it. The
+//! wall clock can also jump.
 
 use quorate_store::Times;
 
@@ -11,20 +11,20 @@ pub(crate) const WALL_START_MS: i64 = 1_700_000_000_000;
 /// Clocks of one machine. True time is the simulation's, in microseconds.
 #[derive(Clone, Debug)]
 pub(crate) struct Clock {
-    /// The most that the rate may be off by, in parts per million: half of what two clocks may drift apart.
+    /// The largest rate error, in parts per million. It is half of the allowed drift between two clocks.
     bound_ppm: i64,
     /// How much faster than true time, in parts per million.
     rate_ppm: i64,
-    /// A moment of true time, and what the clocks showed then. While it lies ahead, they stand still.
+    /// A true time, and the clocks' readings at that time. The clocks are frozen while it is in the future.
     origin_us: u64,
     origin_mono_us: u64,
     origin_wall_us: i64,
-    /// How often it was set, or has changed its rate.
+    /// How often the clock was set or changed its rate.
     changes: u64,
 }
 
 impl Clock {
-    /// `drift_max`: how far two clocks may drift apart, as a fraction; each takes at most half of it.
+    /// `drift_max` is how far two clocks may drift apart, as a fraction. Each clock takes at most half of it.
     pub(crate) fn new(rng: &mut Rng, drift_max: f64) -> Self {
         let bound_ppm = (drift_max * 490_000.0) as i64;
         let mut clock = Self {
@@ -40,10 +40,10 @@ impl Clock {
         clock
     }
 
-    /// Another rate within the bound.
+    /// Picks a new random rate within the bound.
     pub(crate) fn drift(&mut self, now_us: u64, rng: &mut Rng) {
         let half = self.bound_ppm;
-        // The ends are the likeliest to find a mistake.
+        // The extreme rates are the most likely to expose a bug.
         let rate_ppm = match rng.below(4) {
             0 => -half,
             1 => half,
@@ -52,7 +52,7 @@ impl Clock {
         self.set_rate(now_us, rate_ppm);
     }
 
-    /// From now on so much faster than true time; anything above -1,000,000.
+    /// Sets the rate error from now on. It must be above -1,000,000.
     pub(crate) fn set_rate(&mut self, now_us: u64, rate_ppm: i64) {
         assert!(rate_ppm > -1_000_000, "a clock that stands still: {rate_ppm} ppm");
         let passed = self.passed(now_us);
@@ -63,31 +63,31 @@ impl Clock {
         self.changes += 1;
     }
 
-    /// The machine booted: its monotonic clock starts anew.
+    /// Restarts the monotonic clock, as a reboot does.
     pub(crate) fn boot(&mut self, now_us: u64, rng: &mut Rng) {
         self.set_rate(now_us, self.rate_ppm);
         self.origin_mono_us = rng.range(1_000_000, 3_000_000);
     }
 
-    /// The wall clock is set forward or back.
+    /// Sets the wall clock forward or back.
     pub(crate) fn jump(&mut self, by_ms: i64) {
         self.origin_wall_us += by_ms * 1000;
         self.changes += 1;
     }
 
-    /// The monotonic clock skips so much time that did not pass.
+    /// Makes the monotonic clock jump forward.
     pub(crate) fn skip(&mut self, by_us: u64) {
         self.origin_mono_us += by_us;
         self.changes += 1;
     }
 
-    /// Both clocks stand still for so long, as those of a virtual machine that its host has paused.
+    /// Freezes both clocks for `for_us`, like those of a paused virtual machine.
     pub(crate) fn stand_still(&mut self, now_us: u64, for_us: u64) {
         self.set_rate(now_us, self.rate_ppm);
         self.origin_us = self.origin_us.max(now_us + for_us);
     }
 
-    /// The wall clock is right again, the rate within the bound, and nothing stands still.
+    /// Ends all clock faults: unfreezes the clocks, corrects the wall clock, and brings the rate within the bound.
     pub(crate) fn settle(&mut self, now_us: u64) {
         self.origin_us = self.origin_us.min(now_us);
         let rate_ppm = self.rate_ppm.clamp(-self.bound_ppm, self.bound_ppm);
@@ -100,12 +100,12 @@ impl Clock {
         self.origin_wall_us = WALL_START_MS * 1000 + now_us as i64 - self.passed(now_us) as i64;
     }
 
-    /// How often it has changed so far, and its rate. `None` while it stands still.
+    /// The number of changes so far and the current rate. `None` while the clock is frozen.
     pub(crate) fn pace(&self, now_us: u64) -> Option<(u64, i64)> {
         (self.origin_us <= now_us).then_some((self.changes, self.rate_ppm))
     }
 
-    /// What it shows as passed since the origin.
+    /// The time since the origin, as this clock measures it.
     fn passed(&self, now_us: u64) -> u64 {
         let passed = now_us.saturating_sub(self.origin_us) as i64;
         (passed + passed * self.rate_ppm / 1_000_000) as u64

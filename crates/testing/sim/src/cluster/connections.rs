@@ -1,5 +1,5 @@
-//! The clients' side of their connections: commands go to a node in RESP, and replies come back. All Redis clients of the
-//! simulator use these connections; `sessions` is the server's side.
+//! The client side of simulated Redis connections: commands go to a node as RESP bytes, and replies come back. All
+//! Redis clients of the simulator use it. `sessions` is the server side.
 
 use std::collections::BTreeMap;
 
@@ -13,14 +13,15 @@ use super::sim::Sim;
 use super::turn::Connection;
 use crate::rng::hash_bytes;
 
-/// Bytes of a word or of a reply that a trace shows.
+/// The number of bytes of an argument or reply that a trace shows.
 const SHOWN_BYTES_MAX: usize = 60;
 
 #[derive(Default)]
 pub(crate) struct Connections {
     /// The node of each open connection.
     open: BTreeMap<Connection, usize>,
-    /// Replies that their clients have not taken yet, with the times of arrival. They outlast their connection.
+    /// Replies that their clients have not taken yet, with their arrival times. They are kept after the connection
+    /// closes.
     replies: BTreeMap<Connection, Vec<(u64, Reply)>>,
     made: u32,
 }
@@ -41,7 +42,7 @@ impl Connections {
         self.open.contains_key(&connection)
     }
 
-    /// Commands reach a node, all at once.
+    /// Sends commands as one pipeline.
     pub(super) fn send<W: AsRef<[u8]>>(
         &self,
         (sim, nodes): (&mut Sim, &mut [Node]),
@@ -62,7 +63,7 @@ impl Connections {
         self.signal((sim, nodes), connection, Arrival::Bytes(bytes, limits));
     }
 
-    /// Something reaches the session of a connection, if that is still open.
+    /// Delivers `arrival` to the connection's session, if the connection is still open.
     pub(super) fn signal(
         &self,
         (sim, nodes): (&mut Sim, &mut [Node]),
@@ -91,12 +92,12 @@ impl Connections {
         self.replies.remove(&connection).unwrap_or_default()
     }
 
-    /// The server has closed a connection.
+    /// Records that the server closed a connection.
     pub(super) fn closed(&mut self, connection: Connection) {
         self.open.remove(&connection);
     }
 
-    /// A node died. Returns the connections that ended with it.
+    /// Closes the connections of a node that died, and returns them.
     pub(super) fn lost(&mut self, node: usize) -> Vec<Connection> {
         let lost = self.open.iter().filter(|(_, of)| **of == node);
         let lost = lost.map(|(connection, _)| *connection).collect();

@@ -1,4 +1,4 @@
-//! What the nodes know as replicas of the controller, and what its leader answers.
+//! Accessors for the controller's state on the simulated nodes.
 
 use quorate_controller::Controller;
 use quorate_proto::{Answer, ControlQuery, ShardRow, decode_shards};
@@ -7,14 +7,14 @@ use quorate_store::rsm::{CONTROLLER, StateMachine as _};
 use super::Cluster;
 
 impl Cluster {
-    /// What the controller's leader on a node answers; none if it does not lead there.
+    /// Queries the controller on a node. `None` if the node is not its leader.
     pub(crate) fn controller_answer(&self, node: usize, query: &ControlQuery) -> Option<Answer> {
         let node = &self.nodes[node];
         let times = node.clock.times(self.sim.now_us);
         node.process.as_ref()?.first().controller_answer(times, query)
     }
 
-    /// What the controller's leader on a node has heard of the shards; none if it does not lead there.
+    /// The shard map on a node. `None` if the node is not the controller's leader.
     pub(crate) fn shard_map(&self, node: usize) -> Option<Vec<ShardRow>> {
         match self.controller_answer(node, &ControlQuery::Shards)? {
             Answer::Bulk(bytes) => decode_shards(&bytes).ok(),
@@ -22,7 +22,7 @@ impl Cluster {
         }
     }
 
-    /// The controller as the state engine of a node holds it; none if that has no replica of it.
+    /// Loads the controller's state from a node's engine. `None` if the node has no replica of it.
     pub(crate) fn controller_on(&self, node: usize) -> Option<Controller> {
         let rows = self.nodes[node].process.as_ref()?.first().controller_rows();
         let mut controller = Controller::default();

@@ -1,5 +1,5 @@
-//! Which replicas of a machine were hit by damage to its disks (P3). The simulator keeps this record itself, because a store
-//! that has overlooked damage would report its replicas as sound.
+//! Tracks which replicas of a machine were hit by disk damage (P3). The simulator keeps its own record, because a store
+//! that overlooked the damage would report its replicas as healthy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use quorate_store::{FIRST, RebuildStatus, ReplicaStatus};
 
 use crate::counts::DamageCounts;
 
-/// What happens to the disks of a machine while no process runs.
+/// A kind of damage to the disks of a stopped node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Loss {
     /// Bits of synced log records flip.
@@ -22,15 +22,15 @@ pub(crate) enum Loss {
 
 type Id = (ShardId, ReplicaId);
 
-/// The damage of one machine.
+/// The damage record of one machine.
 #[derive(Debug, Default)]
 pub(crate) struct Damage {
     /// Every replica that the machine has ever had.
     held: BTreeSet<Id>,
     /// Replicas that damage has ever hit.
     hit: BTreeSet<Id>,
-    /// Replicas that were hit and have not been seen sound since. Each has the `conf_ver` with which it was first seen in
-    /// quarantine.
+    /// Replicas that were hit and have not been seen healthy since, each with the `conf_ver` at which it was first seen
+    /// in quarantine.
     unsound: BTreeMap<Id, Option<u64>>,
     /// The latest damage.
     pub(crate) latest: Option<Loss>,
@@ -39,7 +39,7 @@ pub(crate) struct Damage {
 }
 
 impl Damage {
-    /// Damage strikes. Removed replicas are hit too, since a new engine may bring them back.
+    /// Records damage. Removed replicas count as hit too, because losing the engine may bring them back.
     pub(crate) fn strike(&mut self, loss: Loss) {
         self.hit.extend(&self.held);
         self.unsound.extend(self.held.iter().map(|id| (*id, None)));
@@ -52,7 +52,8 @@ impl Damage {
         self.held.range(earlier).next().is_some()
     }
 
-    /// A process has started with these replicas. `is_unlisted`: its log has damage that may have hit any shard.
+    /// Checks the replicas of a process that has just started. `is_unlisted` means that its log has damage which may
+    /// affect any shard.
     pub(crate) fn started(
         &mut self,
         replicas: &[ReplicaStatus],
@@ -72,7 +73,7 @@ impl Damage {
         self.seen(replicas, counts)
     }
 
-    /// Takes what a process says of its replicas. Fails if one is quarantined for no reason.
+    /// Updates the record from the replicas' status. Fails if an undamaged replica is quarantined.
     pub(crate) fn seen(
         &mut self,
         replicas: &[ReplicaStatus],
@@ -90,7 +91,7 @@ impl Damage {
                     }
                 }
                 (Some(_), Some(conf_ver)) => _ = conf_ver.get_or_insert(replica.conf_ver),
-                // Power loss may bring the mark of a rebuilt replica back, for a moment.
+                // A power loss may briefly bring back the quarantine mark of a rebuilt replica.
                 (Some(RebuildStatus::CatchingUp { .. }), None) if self.hit.contains(&id) => {}
                 (Some(rebuild), None) => {
                     return Err(format!(
@@ -103,12 +104,11 @@ impl Damage {
         Ok(())
     }
 
-    /// The replicas that were hit, and have not been seen sound since.
+    /// The replicas that were hit and have not been seen healthy since.
     pub(super) fn unsound(&self) -> impl Iterator<Item = Id> {
         self.unsound.keys().copied()
     }
 
-    /// Whether a replica was hit, and has not been seen sound since.
     pub(crate) fn is_unsound(&self, shard: ShardId, replica: ReplicaId) -> bool {
         self.unsound.contains_key(&(shard, replica))
     }

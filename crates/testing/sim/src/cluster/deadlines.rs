@@ -1,4 +1,4 @@
-//! Checks that a worker answers each request of a client once, and by its deadline.
+//! Checks that a worker answers each client request exactly once, and by its deadline.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ impl Deadlines {
         self.0.remove(&id).is_some()
     }
 
-    /// After a tick, whatever was due a tick before must have been answered.
+    /// Checks, after a tick, that no request is overdue by more than one tick.
     pub(super) fn check(&self, times: Times, tick_us: u64) -> Result<(), Stop> {
         let Some((id, due_us)) = self
             .0

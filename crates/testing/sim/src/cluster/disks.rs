@@ -1,4 +1,4 @@
-//! The disks of a machine: what they hold, how long they take, and how they fail.
+//! A machine's simulated disks: their contents, latencies and injected failures.
 
 use quorate_raft::Payload;
 use quorate_storage::disk::{Disk as _, Fault, SimDisk};
@@ -19,7 +19,7 @@ pub(crate) enum Death {
 }
 
 impl Death {
-    /// One as likely as the other.
+    /// Picks either with equal probability.
     pub(crate) fn any(rng: &mut Rng) -> Self {
         if rng.one_in(2) {
             Death::Kill
@@ -29,25 +29,25 @@ impl Death {
     }
 }
 
-/// What the Raft log and the state engine are on.
+/// The disks of the Raft log and of the state engine.
 pub(crate) struct Disks {
     pub(crate) log: SimDisk,
     pub(crate) engine: ModelDisk,
-    /// They are a store's: nothing of the first state is ever written to them again.
+    /// Whether a store has started on these disks, so that they must not be bootstrapped again.
     pub(crate) is_formatted: bool,
-    /// They are slower by this factor until the time given.
+    /// A slowdown factor, and the time at which it ends.
     pub(crate) slow: (u64, u64),
-    /// They complete nothing until then.
+    /// No I/O completes before this time.
     pub(crate) stalled_until_us: u64,
-    /// What began while they were slow takes until then.
+    /// The time at which the last I/O that was slowed or stalled completes.
     late_until_us: u64,
-    /// There is no room for another file until then.
+    /// No new file can be created before this time.
     pub(crate) full_until_us: u64,
     /// Bytes of the log that no sync has begun to write.
     unsynced_bytes: u64,
-    /// The log's was told to die in one of its next operations; how the machine then dies.
+    /// If a crash is scheduled for one of the next log operations, how the machine then dies.
     pub(crate) armed: Option<Death>,
-    /// A failure of log or engine was injected: the process may stop because of it.
+    /// Whether an I/O failure was injected, which allows the process to stop.
     pub(crate) may_fail: bool,
 }
 
@@ -67,19 +67,19 @@ impl Disks {
         }
     }
 
-    /// Power fails: what was not synced may be gone, in whole or in part.
+    /// Simulates a power loss: unsynced writes may be lost, entirely or in part.
     pub(crate) fn lose_power(&mut self, (log, engine): (u64, u64)) {
         self.log.crash(log);
         self.engine.crash(engine);
     }
 
-    /// The process dies inside one of its next `within` log operations.
+    /// Schedules a crash inside one of the next `within` log operations.
     pub(crate) fn arm(&mut self, rng: &mut Rng, within: u64) {
         self.log.crash_at(rng.range(1, within));
         self.armed = Some(Death::any(rng));
     }
 
-    /// Takes back the failures that were planned and have not happened.
+    /// Cancels the scheduled failures that have not happened yet.
     pub(crate) fn disarm(&mut self) {
         // The simulated devices count operations; this one is never reached.
         const NEVER: u64 = u64::MAX / 2;
@@ -93,7 +93,7 @@ impl Disks {
         self.may_fail = false;
     }
 
-    /// Faults have ended: they have room, and are as fast as they should.
+    /// Ends all disk faults.
     pub(crate) fn recover(&mut self) {
         self.disarm();
         self.slow = (1, 0);
@@ -102,20 +102,20 @@ impl Disks {
         self.log.set_capacity(u64::MAX);
     }
 
-    /// The log's has so many bytes left for new files; `u64::MAX`: no bound.
+    /// Limits the log disk's free space for new files. `u64::MAX` removes the limit.
     pub(crate) fn set_space_left(&self, bytes: u64) {
         let used: usize = self.log.visible().values().map(Vec::len).sum();
         self.log.set_capacity(bytes.saturating_add(used as u64));
     }
 
-    /// The same until the time given. The process may stop for it.
+    /// Limits the log disk's free space until `until_us`. The process is allowed to stop because of it.
     pub(crate) fn fill(&mut self, left_bytes: u64, until_us: u64) {
         self.set_space_left(left_bytes);
         self.full_until_us = until_us;
         self.may_fail = true;
     }
 
-    /// There is room again, unless they were filled anew.
+    /// Removes the limit of `fill`, unless a later call has extended it.
     pub(crate) fn free(&mut self, now_us: u64) {
         if now_us >= self.full_until_us {
             self.full_until_us = 0;
@@ -123,7 +123,7 @@ impl Disks {
         }
     }
 
-    /// Bytes that are free; `u64::MAX`: no bound. On a small disk the log has what the state engine leaves.
+    /// The free bytes, or `u64::MAX` if unlimited. On a small disk, the log gets what the state engine leaves.
     pub(crate) fn available(&self, sim: &Sim, engine: &dyn Engine) -> u64 {
         let disk_bytes = sim.plan.bulk.disk_bytes;
         if disk_bytes > 0 && !sim.is_healing && sim.now_us >= self.full_until_us {
@@ -133,16 +133,16 @@ impl Disks {
         self.log.available().unwrap_or(u64::MAX)
     }
 
-    /// Whether they are as fast as they should, and everything that they took longer for is done.
+    /// Whether the disks have their normal speed, and all delayed I/O has completed.
     pub(crate) fn are_good(&self, now_us: u64) -> bool {
         now_us >= self.slow.1 && now_us >= self.stalled_until_us && now_us >= self.late_until_us
     }
 
-    /// Until when they complete nothing, if so.
+    /// The end of the current stall, if there is one.
     pub(crate) fn stalled_until(&mut self, now_us: u64) -> Option<u64> {
         let until_us = self.stalled_until_us;
         (now_us < until_us).then(|| {
-            // What is due comes then even if faults end before.
+            // The postponed I/O completes at that time even if faults end earlier.
             self.late_until_us = self.late_until_us.max(until_us);
             until_us
         })
@@ -152,14 +152,14 @@ impl Disks {
         if now_us < self.slow.1 { self.slow.0 } else { 1 }
     }
 
-    /// Something was given to the log.
+    /// Counts the bytes of log operations towards the next sync.
     pub(crate) fn wrote(&mut self, plan: &Plan, ops: &[LogOp]) {
         if plan.bulk.bytes_per_ms > 0 {
             self.unsynced_bytes += ops.iter().map(payload_bytes).sum::<u64>();
         }
     }
 
-    /// How long a sync of the log takes that begins now.
+    /// The duration of a log sync that begins now.
     pub(crate) fn sync_us(&mut self, sim: &mut Sim) -> u64 {
         let (disk, bulk) = (&sim.plan.disk, &sim.plan.bulk);
         let bytes = std::mem::take(&mut self.unsynced_bytes);
@@ -167,7 +167,7 @@ impl Disks {
         usual * self.slowness(sim.now_us)
     }
 
-    /// How long it takes from now on until the engine is durable.
+    /// Begins to make the engine durable, and returns how long that takes.
     pub(crate) fn durable_us(&mut self, sim: &mut Sim) -> u64 {
         self.engine.begin_make_durable();
         let slowness = self.slowness(sim.now_us);
@@ -179,7 +179,7 @@ impl Disks {
     }
 }
 
-/// Bytes that entries bring to the log; the rest is small.
+/// The payload bytes of a log operation. Everything else is negligible.
 fn payload_bytes(op: &LogOp) -> u64 {
     let LogOp::Append { entries, .. } = op else {
         return 0;

@@ -1,4 +1,4 @@
-//! What is going to happen: everything that the queue can hold.
+//! The events in the simulator's queue.
 
 use quorate_proto::{ForwardBody, PeerMessage};
 use quorate_storage::StoreId;
@@ -10,9 +10,9 @@ use crate::rng::Rng;
 
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// A process takes what came in, unless it has ended.
+    /// A process runs one iteration of its event loop, unless it has ended.
     Turn { node: usize, life: u64 },
-    /// Something else is due for a process, unless it has ended.
+    /// A timer or I/O of a process completes, unless the process has ended.
     Due { node: usize, life: u64, what: Due },
     /// A message arrives, if its connection is still open.
     Deliver {
@@ -29,49 +29,49 @@ pub(crate) enum Event {
     Upgrade { node: usize },
     /// A pause ends.
     Resume { node: usize },
-    /// A full disk has room again.
+    /// A full disk has free space again.
     Freed { node: usize },
-    /// A pair tries to connect.
+    /// Two nodes try to connect.
     Connect { a: usize, b: usize },
-    /// A side learns that a connection begins.
+    /// One side learns that a connection was established.
     Opened {
         side: usize,
         other: usize,
         number: u64,
         life: u64,
     },
-    /// A side learns that a connection ended.
+    /// One side learns that a connection was closed.
     Closed { side: usize, other: usize, number: u64 },
-    /// A connection on a link that is cut for good has been silent for so long that the transport gives it up.
+    /// The transport times out a silent connection on a permanently cut link.
     Silent { a: usize, b: usize },
     /// These directions of the network work again.
     Unblock { pairs: Vec<(usize, usize)> },
-    /// A fault strikes or goes on, unless faults have ended.
+    /// A fault is injected or continues. Ignored in the liveness phase.
     Fault(Box<FaultStep>),
-    /// A client of the seed asks.
+    /// A client of the key-value workload sends a request.
     Ask(Asker),
-    /// A command of Quorate's client may go on.
+    /// A command in the client library's retry logic resumes.
     Command { command: u64 },
-    /// A call of a script's client goes on.
+    /// A call of a scripted test's client takes its next step.
     Call(CallStep),
-    /// A client with scripts or waits goes on.
+    /// A client of the `queues` workload takes its next step.
     Queues(QueueStep),
-    /// A client of ordered keys goes on.
+    /// A client of the `ordered` workload takes its next step.
     Ordered(OrderedStep),
-    /// A client with transactions over shards may have waited long enough.
+    /// A timer of the cross-shard `transactions` workload fires.
     Transactions,
     /// A node asks the controller for ids.
     TakeIds,
     /// An operator changes the users.
     ChangeUsers,
-    /// The operator looks at the placement again.
+    /// The placement operator takes its next step.
     Placement(PlacementStep),
 }
 
-/// What is due for a process.
+/// A timer or I/O completion of a process.
 #[derive(Debug)]
 pub(crate) enum Due {
-    /// A tick, or the end of a worker's rest.
+    /// A tick, or a descheduled worker may run again.
     Tick,
     /// A log sync ends.
     Synced { worker: usize },
@@ -79,29 +79,29 @@ pub(crate) enum Due {
     Durable { worker: usize, up_to: BatchSeq },
     /// Housekeeping of the log.
     Maintain,
-    /// A round of scripts ends.
+    /// A batch of scripts finishes on its thread.
     Round { worker: usize, number: u64 },
-    /// A job ends.
+    /// A background job finishes.
     Job { worker: usize, number: u64 },
 }
 
-/// A command that was sent on a connection.
+/// Identifies a command that the `queues` workload sent on a connection.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Ticket(pub(crate) usize);
 
-/// What happens to the clients of ordered keys.
+/// An event of the `ordered` workload.
 #[derive(Debug)]
 pub(crate) enum OrderedStep {
-    /// The program with this number has waited long enough.
+    /// The timer of the client program with this number fires.
     Wake(usize),
-    /// A request arrives for which nobody waits.
+    /// A late duplicate of a request arrives, which no client waits for.
     Stray(Box<ForwardBody>),
 }
 
-/// What a client with scripts or waits does.
+/// An event of the `queues` workload.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum QueueStep {
-    /// The client with this number begins something new.
+    /// The client with this number begins its next operation.
     Next(usize),
     /// The job with this number is sent again.
     Repeat(usize),
@@ -111,70 +111,71 @@ pub(crate) enum QueueStep {
 
 #[derive(Debug)]
 pub(crate) enum FaultStep {
-    /// One of the schedule strikes.
+    /// A scheduled fault is injected.
     Strike(Strike),
-    /// Links that are blocked and open in turn change over.
+    /// Flapping links toggle between blocked and open.
     Flap {
         pairs: Vec<(usize, usize)>,
         is_blocked: bool,
         period_us: u64,
         until_us: u64,
     },
-    /// A bad clock is good again.
+    /// A clock's rate returns to within the drift bound.
     Steady { node: usize },
-    /// A wall clock that was set wrong by so much is right again.
+    /// A wall clock's jump of `by_ms` is undone.
     WallBack { node: usize, by_ms: i64 },
-    /// A node is struck that has taken a step of a batch on this shard.
+    /// A fault hits a node that has just taken a step of a cross-shard batch on this shard.
     MidBatch { node: usize, shard: u64, rng: Rng },
-    /// A fault of several steps goes on, with draws of its own.
+    /// A multi-step fault continues, with its own random stream.
     Next { step: Step, rng: Rng },
 }
 
-/// A step of a fault that was begun.
+/// A step of a multi-step fault.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Step {
-    /// A leader is struck.
+    /// A leader is killed or partitioned.
     Depose { node: usize },
     /// A node loses power.
     PowerLoss { node: usize },
     /// A node that was damaged restarts, and will do so `left` more times.
     Restart { node: usize, left: u64 },
-    /// A node is cut off.
+    /// A node is partitioned from all others.
     CutOff { node: usize },
-    /// Nothing gets out of a node any more.
+    /// A node's outgoing links are blocked.
     Mute { node: usize, lasts_us: u64 },
-    /// A node is struck because a change is under way.
+    /// A node is killed or partitioned during a placement or membership change.
     StrikeMidChange { node: usize },
-    /// A node between a shard's leader and one that does not hear it restarts; so many are left.
+    /// A node that reaches both the shard's leader and `far`, which is cut off from the leader, restarts. `left` counts
+    /// the restarts.
     Bridge { shard: u64, far: usize, left: u64 },
 }
 
-/// Who asks.
+/// The origin of a key-value request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Asker {
     /// A client with this number.
     Client(usize),
-    /// A client in a hurry, which asks for the hot key half of the time, and so often after this one.
+    /// A client in a burst around a fault. It uses the key `hot` half of the time, and sends `left` more requests.
     Burst { client: usize, hot: usize, left: u64 },
-    /// The last phase; the request is one of those that must be answered well.
+    /// A task of the liveness phase, which must succeed.
     Last(LastTask),
 }
 
-/// What the last phase wants done.
+/// A request that must succeed in the liveness phase.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LastTask {
     /// A write on a key, through a node.
     Write { key: usize, node: usize },
-    /// The last read of a key.
+    /// The final read of a key.
     Read { key: usize },
 }
 
-/// What happens to a call of a script's client on its way.
+/// A step of a call by a scripted test's client.
 #[derive(Debug)]
 pub(crate) enum CallStep {
-    /// A client looks what its program does next.
+    /// The client takes the next call from its program.
     Next { client: usize },
-    /// A client asks.
+    /// The client sends an attempt.
     Attempt { call: usize },
     /// The request reaches the node.
     Arrive { call: usize, attempt: u64 },
@@ -190,17 +191,17 @@ pub(crate) enum CallStep {
         attempt: u64,
         may_be_applied: bool,
     },
-    /// The client has waited long enough for this attempt.
+    /// The attempt times out at the client.
     TimedOut { call: usize, attempt: u64 },
 }
 
-/// What the operator of the placement looks at again.
+/// A timer of the placement operator.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum PlacementStep {
-    /// Whether the machine that asked has an id.
+    /// Check whether the joining machine has been given a store id.
     Birth,
-    /// Whether a store is removed.
+    /// Check whether a store has been removed.
     Removal(StoreId),
-    /// A cluster that grows gets its next store.
+    /// Add the next store to a growing cluster.
     Growth,
 }

@@ -1,30 +1,30 @@
-//! What becomes of single messages between nodes, as a script decides.
+//! Message filters, with which a scripted test drops, delays or duplicates single messages between nodes.
 
 use quorate_proto::{PeerMessage, PubSubMessage};
 use quorate_raft::MessageBody;
 use quorate_storage::ShardId;
 
-/// A message that a node sends, and that has a connection to go by.
+/// A message between nodes, as a filter sees it.
 #[derive(Clone, Copy, Debug)]
 pub struct Passing<'a> {
     /// Virtual time.
     pub now_us: u64,
-    /// Who sends it.
+    /// The sending node.
     pub from: usize,
-    /// Who is to receive it.
+    /// The receiving node.
     pub to: usize,
-    /// What it is.
+    /// The message.
     pub message: &'a PeerMessage,
 }
 
 impl Passing<'_> {
-    /// Its kind.
+    /// The message's kind.
     #[must_use]
     pub fn kind(&self) -> MessageKind {
         MessageKind::of(self.message)
     }
 
-    /// The shard that it is about, if it says so.
+    /// The shard that the message concerns, if it names one.
     #[must_use]
     pub fn shard(&self) -> Option<ShardId> {
         match self.message {
@@ -73,67 +73,67 @@ impl Passing<'_> {
 /// Kinds of messages between nodes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum MessageKind {
-    /// Entries, or a probe.
+    /// Raft's AppendEntries, with entries or as a probe.
     Append,
-    /// Its answer.
+    /// The response to `Append`.
     AppendResponse,
-    /// The leader lives.
+    /// A Raft heartbeat.
     Heartbeat,
-    /// Its answer.
+    /// The response to `Heartbeat`.
     HeartbeatResponse,
-    /// A vote is asked for.
+    /// Raft's RequestVote.
     Vote,
-    /// Its answer.
+    /// The response to `Vote`.
     VoteResponse,
-    /// A vote is sounded out.
+    /// A pre-vote request.
     PreVote,
-    /// Its answer.
+    /// The response to `PreVote`.
     PreVoteResponse,
-    /// Campaign at once.
+    /// Tells the target of a leadership transfer to campaign at once.
     TimeoutNow,
     /// Any other message of the consensus core.
     OtherRaft,
-    /// A request that is sent on to the leader.
+    /// A client request that is forwarded to the leader.
     Request,
-    /// Its answer.
+    /// The response to `Request`.
     Response,
     /// A part of a snapshot.
     SnapshotChunk,
-    /// Its answer.
+    /// The acknowledgement of a `SnapshotChunk`.
     SnapshotAck,
-    /// A leader asks a follower to feed another one.
+    /// A leader asks a follower to send a snapshot to another replica.
     SnapshotRequest,
-    /// How that goes.
+    /// The follower's progress report for a `SnapshotRequest`.
     SnapshotReport,
-    /// A replica that is rebuilt asks for the newest term.
+    /// A replica that is being rebuilt asks for the highest term.
     TermQuery,
-    /// Its answer.
+    /// The response to `TermQuery`.
     TermAnswer,
-    /// A store says how it is.
+    /// A store's health report.
     StoreHealth,
-    /// A store tells who holds a shard.
+    /// A store announces a shard's members.
     ShardInfo,
-    /// A replica asks who holds its shard.
+    /// A replica asks for its shard's members.
     ShardQuery,
-    /// A store tells the controller's leader how it and its shards are.
+    /// A store's heartbeat to the controller's leader.
     StoreHeartbeat,
-    /// Its answer.
+    /// The response to `StoreHeartbeat`.
     StoreHeartbeatAnswer,
-    /// Replicas that hear no leader.
+    /// A report of replicas that have no leader.
     Survivors,
-    /// A shard that lost its majority goes on.
+    /// An order for the unsafe recovery of a shard that lost its majority.
     Recover,
-    /// An ordered key space begins.
+    /// Creates the first region of an ordered key space.
     FirstRegion,
-    /// The setting that makes writes over slots atomic.
+    /// The setting that makes multi-slot writes atomic.
     Atomic,
-    /// About the users.
+    /// A message about users and their permissions.
     Users,
-    /// Messages for subscribers, and who subscribes.
+    /// Pub/sub messages and subscriptions.
     PubSub,
-    /// Stands in for the heartbeats of shards that sleep.
+    /// Replaces the heartbeats of hibernating shards.
     CoalescedHeartbeat,
-    /// Of a connection through a third node.
+    /// A message of a connection that is relayed through a third node.
     Circuit,
 }
 
@@ -185,20 +185,20 @@ impl MessageKind {
     }
 }
 
-/// What becomes of a message.
+/// A filter's decision about a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// What the network makes of it.
+    /// Leave the message to the network's random behaviour.
     Pass,
-    /// It is lost.
+    /// Drop the message.
     Drop,
-    /// It takes so many microseconds more.
+    /// Delay the message by this many additional microseconds.
     Delay(u64),
-    /// It arrives, and once more so many microseconds later.
+    /// Deliver the message, and a duplicate this many microseconds later.
     Repeat(u64),
 }
 
-/// A filter of a script.
+/// Identifies a filter, so that it can be removed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FilterId(u64);
 
@@ -212,7 +212,7 @@ pub(crate) struct Filters {
 }
 
 impl Filters {
-    /// From now on every message between nodes is shown to `judge`, after the filters that are there already.
+    /// Adds a filter after the existing ones.
     pub(crate) fn add(&mut self, judge: impl FnMut(&Passing<'_>) -> Verdict + 'static) -> FilterId {
         self.next_id += 1;
         let id = FilterId(self.next_id);
@@ -220,12 +220,11 @@ impl Filters {
         id
     }
 
-    /// Takes a filter away.
     pub(crate) fn remove(&mut self, id: FilterId) {
         self.filters.retain(|(other, _)| *other != id);
     }
 
-    /// What the first filter says that does not let it pass.
+    /// The first verdict other than `Pass`, if any.
     pub(crate) fn judge(&mut self, passing: &Passing<'_>) -> Verdict {
         for (_, judge) in &mut self.filters {
             let verdict = judge(passing);

@@ -1,4 +1,5 @@
-//! What stands in for the threads that run jobs.
+//! Simulates the thread pools for background jobs. A job takes a random virtual time, and is executed when that time is
+//! over.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +8,12 @@ use quorate_store::{Job, JobDone};
 
 use crate::rng::Rng;
 
-/// The jobs of a worker. They are lost with its process.
+/// A worker's background jobs. They are lost when its process dies.
 #[derive(Default)]
 pub(super) struct Jobs {
     running: BTreeMap<u64, Job>,
     begun: u64,
-    /// What the next turn takes.
+    /// Results for the worker's next turn.
     pub(super) ended: Vec<JobDone>,
 }
 
@@ -24,7 +25,7 @@ impl Jobs {
         self.begun
     }
 
-    /// Runs a job. That happens at its end, when the engine is farthest from its view.
+    /// Executes a job. Doing this at the job's end makes its view of the engine as stale as possible.
     pub(super) fn end(&mut self, number: u64) {
         self.ended.extend(self.running.remove(&number).map(Job::run));
     }
@@ -39,7 +40,8 @@ pub(super) fn duration_us(rng: &mut Rng, may_be_slow: bool) -> u64 {
     }
 }
 
-/// At a tick: now and then the engine has other shares of its rows in memory, or is congested until the next tick.
+/// Called at each tick. Occasionally changes how many of the engine's rows are not cached, or congests the engine until
+/// the next tick.
 pub(super) fn vary_engine(engine: &ModelDisk, rng: &mut Rng, may_be_slow: bool) {
     if rng.one_in(50) {
         engine.set_cold(*rng.pick(&[0, 0, 0, 1, 5, 50]), rng.below(1 << 32));

@@ -1,17 +1,18 @@
-//! Messages as traces show them, and as they come off the wire.
+//! Helpers for peer messages: their ordering channel, their text and digest in traces, and a round trip through the
+//! wire encoding.
 
 use quorate_proto::{CircuitBody, ForwardBody, Outcome, PeerMessage, PubSubMessage, ShardHeartbeat};
 use quorate_raft::{Message, MessageBody};
 use quorate_storage::ShardId;
 
-/// Which order a message keeps.
+/// The ordering domain of a message. Different channels may overtake each other.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Channel {
     Consensus,
     Requests,
     Bulk,
     PubSub,
-    /// What opens and closes circuits. No later message of a circuit overtakes it.
+    /// Messages that open and close circuits (relayed connections). A circuit's later messages do not overtake them.
     Circuits,
 }
 
@@ -29,7 +30,7 @@ impl Channel {
     }
 }
 
-/// The message that a message of a circuit carries, if any.
+/// The inner message of a relayed message, if any.
 pub(crate) fn carried(message: &PeerMessage) -> Option<PeerMessage> {
     match message {
         PeerMessage::Circuit(circuit) => match &circuit.body {
@@ -99,7 +100,7 @@ pub(crate) fn kind(message: &PeerMessage) -> u64 {
     }
 }
 
-/// Whether it answers another message.
+/// Whether the message is a response to another one.
 pub(crate) fn is_answer(message: &PeerMessage) -> bool {
     match message {
         PeerMessage::Raft(envelope) => envelope.message.body.is_response(),
@@ -112,7 +113,7 @@ pub(crate) fn is_answer(message: &PeerMessage) -> bool {
     }
 }
 
-/// One line.
+/// The message's line in a trace.
 pub(crate) fn text(message: &PeerMessage) -> String {
     match message {
         PeerMessage::Raft(envelope) => format!("s{} {}", envelope.shard, raft_text(&envelope.message)),
@@ -212,7 +213,7 @@ pub(crate) fn encoded_len(message: &PeerMessage) -> u64 {
     bytes.len() as u64
 }
 
-/// The shard whose entries it brings.
+/// The shard, if the message is a Raft append.
 pub(crate) fn appends_to(message: &PeerMessage) -> Option<ShardId> {
     match message {
         PeerMessage::Raft(envelope) if matches!(envelope.message.body, MessageBody::Append { .. }) => {
@@ -222,7 +223,7 @@ pub(crate) fn appends_to(message: &PeerMessage) -> Option<ShardId> {
     }
 }
 
-/// What the other side reads of a message.
+/// Encodes and decodes a message, and asserts that it is unchanged.
 pub(crate) fn through_wire(message: &PeerMessage) -> PeerMessage {
     let mut bytes = Vec::new();
     message.encode(&mut bytes);

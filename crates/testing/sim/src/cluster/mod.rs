@@ -1,14 +1,14 @@
-//! A cluster on virtual time: machines, the processes on them, and the network between them.
+//! The simulated cluster: machines, the processes on them, and the network between them.
 //!
 //! | file | subject |
 //! | --- | --- |
-//! | `sim`, `event`, `queue` | what all parts share: the plan, virtual time, chance, the trace |
+//! | `sim`, `event`, `queue` | shared state: the plan, virtual time, the event queue, randomness, the trace |
 //! | `node`, `disks`, `damage`, `clock`, `process`, `worker`, `turn`, `scripts`, `jobs` | a machine and the process on it |
-//! | `network`, `relaying`, `message`, `filter`, `batch_step` | connections and messages |
+//! | `network`, `relaying`, `message`, `filter`, `batch_step` | connections and messages between nodes |
 //! | `clients`, `connections`, `sessions` | connections of Redis clients, and the server's sessions at their other end |
 //! | `requests`, `translation` | requests as Redis commands, and replies as outcomes |
-//! | `deadlines` | every request is answered in time |
-//! | `views`, `controller` | who leads, who holds a shard, what the controller knows |
+//! | `deadlines` | the check that every request is answered in time |
+//! | `views`, `controller` | accessors for leaders, members and the controller's state |
 
 mod batch_step;
 mod clients;
@@ -66,7 +66,7 @@ pub use turn::Connection;
 use turn::Stop;
 pub(crate) use turn::Turn;
 
-/// How often a removed store comes back and is told so.
+/// How often a removed store is told of its removal before it stays down.
 const RETURNS: u64 = 2;
 
 pub(crate) struct Cluster {
@@ -76,14 +76,14 @@ pub(crate) struct Cluster {
     pub(crate) connections: Connections,
     pub(crate) requests: Requests,
     pub(crate) bootstrap: Bootstrap,
-    /// Every shard that ever was, in ascending order.
+    /// Every shard that has ever existed, in ascending order.
     shards: Vec<u64>,
-    /// Nodes whose process has ended, until those who must know have been told.
+    /// Nodes whose process has ended, until `take_ended` reports them.
     ended: Vec<usize>,
 }
 
 impl Cluster {
-    /// Its nodes start in the first virtual moments.
+    /// Schedules the start of all nodes, and the plan's upgrades.
     pub(crate) fn new(sim: Sim, nodes: Vec<Node>, network: Network, bootstrap: Bootstrap) -> Self {
         let mut cluster = Self {
             shards: (0..=u64::from(sim.plan.shards)).collect(),
@@ -116,7 +116,7 @@ impl Cluster {
         }
     }
 
-    /// Plans a node's start, and its connections.
+    /// Schedules a node's start and its connection attempts.
     fn start_soon(&mut self, node: usize) {
         let after_us = self.sim.rng.below(50_000);
         self.sim.after(after_us, Event::Start { node });
@@ -125,7 +125,7 @@ impl Cluster {
         }
     }
 
-    /// Starts a node, unless it runs or may not. Returns whether it did.
+    /// Starts a node, unless it is running or must stay down. Returns whether it started.
     pub(crate) fn start(&mut self, node: usize) -> Result<bool, Violation> {
         match self.nodes[node].start(&mut self.sim, &self.bootstrap) {
             Ok(true) => {}
@@ -140,7 +140,7 @@ impl Cluster {
         Ok(true)
     }
 
-    /// Something other than a turn is due for a process.
+    /// Delivers a timer or I/O completion to a process.
     pub(crate) fn due(&mut self, node: usize, what: Due) -> Result<(), Violation> {
         match self.nodes[node].due(&mut self.sim, what) {
             Ok(()) => Ok(()),
@@ -148,12 +148,13 @@ impl Cluster {
         }
     }
 
-    /// Something came in for a node.
+    /// Delivers an input to a node.
     pub(crate) fn input(&mut self, node: usize, input: Input) {
         self.nodes[node].input(&mut self.sim, input);
     }
 
-    /// A process ended by itself.
+    /// Handles a process that stopped by itself. That is a violation unless an injected fault or its removal explains
+    /// it.
     pub(crate) fn stopped(&mut self, node: usize, stop: Stop) -> Result<(), Violation> {
         let state = &mut self.nodes[node];
         let violation = |property, detail: String| {
@@ -184,7 +185,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// A process stops because it was told that its store was removed (P7). It comes back once more, to be told again.
+    /// Handles a process that stopped because it learned that its store was removed (P7). It is restarted once, to test
+    /// the refusal again.
     fn told_gone(&mut self, node: usize) -> Result<(), Violation> {
         let state = &mut self.nodes[node];
         if state.service != Some(Service::Removed) {
@@ -205,10 +207,10 @@ impl Cluster {
         }
     }
 
-    /// A process ends. It comes back by itself, unless it is held down.
+    /// Ends a process and schedules its restart, which is skipped if the node is held down.
     pub(crate) fn die(&mut self, node: usize, how: Death, why: &str) {
         self.nodes[node].die(&mut self.sim, how, why);
-        // A killed process's sockets are closed at once; a machine without power says nothing.
+        // A killed process's sockets are closed at once, but peers only notice a power loss by timeout.
         let notice_us = match how {
             Death::Kill => 3_000,
             Death::PowerLoss => 1_000_000,
@@ -225,12 +227,12 @@ impl Cluster {
         } else {
             self.sim.plan.down_us_max
         };
-        // Often soon: within a lease, before the others have missed it.
+        // The distribution favours quick restarts: within a lease, before the peers have noticed.
         let away_us = self.sim.rng.range_log(1_000, away_us.max(2_000));
         self.sim.after(away_us, Event::Start { node });
     }
 
-    /// A process that was told to stop ends once it has nothing left to do.
+    /// Ends a process that is shutting down, once it has drained.
     pub(crate) fn end_shutdown(&mut self, node: usize) {
         if self.nodes[node].has_shut_down() {
             self.die(node, Death::Kill, "has shut down");
@@ -242,7 +244,7 @@ impl Cluster {
         std::mem::take(&mut self.ended)
     }
 
-    /// Ends everything that faults have begun.
+    /// Ends all faults and begins the liveness phase.
     pub(crate) fn recover(&mut self) {
         self.sim.record(&[12], || "faults end".into());
         self.sim.is_healing = true;
@@ -263,7 +265,7 @@ impl Cluster {
 
 /// Connections between the nodes.
 impl Cluster {
-    /// A pair tries to connect.
+    /// Tries to connect two nodes, and retries later if the link is blocked.
     pub(crate) fn connect(&mut self, a: usize, b: usize) -> Result<(), Violation> {
         if self.network.is_connected(a, b) || !self.nodes[a].is_up() || !self.nodes[b].is_up() {
             return Ok(()); // a start tries again
@@ -294,8 +296,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Two stores look at each other's identity before they are connected, as the transport does (P7); returns whether they
-    /// talk. Each binds the other's incarnation at first contact, durably.
+    /// Simulates the transport's handshake (P7): each store checks the other's incarnation, and durably records it at
+    /// first contact. Returns whether both accept.
     fn greet(&mut self, a: usize, b: usize) -> Result<bool, Violation> {
         for (side, other) in [(a, b), (b, a)] {
             let theirs = self.nodes[other].identity;
@@ -313,7 +315,7 @@ impl Cluster {
         Ok(true)
     }
 
-    /// A process that is refused under its identity stops, and stays down.
+    /// Stops a process whose identity a peer refused, and keeps it down. Only an impostor may be refused.
     fn refused(&mut self, by: usize, node: usize) -> Result<(), Violation> {
         if !self.nodes[node].is_impostor() {
             let detail = format!("node {} refuses node {}", by + 1, node + 1);
@@ -324,7 +326,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// A side learns that a connection begins.
+    /// Tells one side that a connection was established.
     pub(crate) fn opened(&mut self, side: usize, other: usize, number: u64) {
         if self.network.is_current(side, other, number)
             && self.network.open_number(side, other) != Some(number)
@@ -344,7 +346,7 @@ impl Cluster {
         }
     }
 
-    /// A side learns that a connection ended.
+    /// Tells one side that a connection was closed.
     pub(crate) fn closed(&mut self, side: usize, other: usize, number: u64) {
         if self.nodes[side].is_up() && self.network.closed(side, other, number) {
             let store = self.nodes[other].identity.store;
@@ -352,7 +354,7 @@ impl Cluster {
         }
     }
 
-    /// Sends what a turn has for other nodes: directly, or through the relay of a circuit.
+    /// Sends a turn's messages to other nodes, directly or through a relay.
     pub(crate) fn send(&mut self, node: usize, turn: &mut Turn) {
         let Some(Process { relaying, .. }) = &mut self.nodes[node].process else {
             return;
@@ -373,10 +375,11 @@ impl Cluster {
         }
     }
 
-    /// Whether a message that arrives counts: its connection is still open.
+    /// Whether an arriving message is delivered, which needs its connection to be open at the receiver.
     pub(crate) fn arrives(&mut self, from: usize, to: usize, number: u64, message: &PeerMessage) -> bool {
-        // A real connection holds messages until their receiver knows of it. To lose them is one more fault, but not for
-        // those that nothing sends again, not for requests in a run without faults, and not once faults have ended.
+        // A real connection buffers messages until the receiver has accepted it. Dropping them instead is an extra
+        // fault. It is not injected for pub/sub messages, for requests in a run without faults, or in the liveness
+        // phase.
         let is_kept = match message {
             PeerMessage::PubSub(_) => true,
             PeerMessage::Request(_) => self.sim.plan.faults.is_empty(),

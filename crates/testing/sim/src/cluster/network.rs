@@ -1,10 +1,12 @@
-//! Between the nodes: connections that come and go, and messages that take their time or get lost.
+//! The simulated network between nodes. Connections break and are re-established, and messages are delayed, duplicated
+//! or lost.
 //!
-//! Each pair of nodes has one connection at a time, numbered; each side learns of its beginning and its end in
-//! its own time. A message belongs to the connection that it was sent on and is delivered only while the
-//! receiver still regards that one as open. Consensus messages may be repeated and overtake each other;
-//! requests, answers and snapshot chunks keep their order (each on a channel of its own), as on a stream.
-//! That holds for one worker's messages: each has a worker link of the connection, and worker links keep no order with each other.
+//! Each pair of nodes has one numbered connection at a time. The two sides learn of its start and end at different
+//! times. A message is only delivered while the receiver still considers the connection on which it was sent to be
+//! open.
+//!
+//! Raft messages may be duplicated and reordered. Requests, responses and snapshot chunks keep their order within their
+//! channel, as on a TCP stream. Order only holds per sending worker, because each worker has its own link to the peer.
 
 use std::collections::BTreeMap;
 
@@ -19,24 +21,24 @@ use super::sim::Sim;
 use crate::plan::{Delays, NetPlan};
 use crate::rng::Rng;
 
-/// Longer messages travel in pieces, and others between those.
+/// Messages of at least this size are sent in pieces, and smaller messages can pass between them.
 const PIECE_BYTES: u64 = 8_000;
 
 /// How long the transport keeps a connection on which nothing arrives.
 const SILENCE_US: u64 = 3_000_000;
 
-/// How a link fails for good.
+/// The ways in which a link is permanently cut.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LinkFailure {
     /// The connection is reset, and no new one can be made.
     Reset,
     /// Packets are dropped in both directions, and nobody is told.
     Silent,
-    /// The same in one direction only.
+    /// Packets are silently dropped in one direction.
     OneWay,
 }
 
-/// The link that is cut for good. Unlike other faults it outlasts [`Network::recover`].
+/// A permanently cut link. Unlike other faults, it outlasts [`Network::recover`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Severed {
     pub(crate) from: usize,
@@ -48,19 +50,19 @@ pub(crate) struct Severed {
 /// One direction between two nodes, as the sender sees it.
 #[derive(Clone, Debug, Default)]
 struct Link {
-    /// What the sender regards as the open connection.
+    /// The number of the connection that the sender considers open.
     open: Option<u64>,
-    /// How many faults keep most messages from getting through.
+    /// The number of active faults that block this direction. A few messages still arrive, late.
     blocked: u32,
-    /// Nothing gets through, by order of a script: not through a third node either.
+    /// Set by a scripted test: nothing gets through, not even through a relay.
     is_cut: bool,
-    /// What each message takes in addition, and until when.
+    /// An extra delay for each message, and the time at which it ends.
     slow: (u64, u64),
-    /// The newest delivery of each ordered channel of each worker.
+    /// The latest delivery time on each ordered channel of each worker.
     last_us: BTreeMap<(usize, Channel), u64>,
-    /// Until when large messages fill it. Others go between their pieces.
+    /// The time until which large messages occupy the link's bandwidth.
     filled_until_us: u64,
-    /// The newest delivery of each shard's appends: one that follows a large one does not overtake it.
+    /// The latest delivery time of each shard's appends, so that a small append does not overtake a large one.
     appends_us: BTreeMap<ShardId, u64>,
     traffic: Traffic,
 }
@@ -70,7 +72,7 @@ struct Link {
 pub struct Traffic {
     /// Messages, the lost ones included.
     pub messages: u64,
-    /// Their bytes, as far as they were counted.
+    /// The messages' bytes, if byte counting was on.
     pub bytes: u64,
 }
 
@@ -82,11 +84,10 @@ struct Connection {
     works: bool,
 }
 
-/// The network.
 pub(crate) struct Network {
-    /// What a script makes of single messages.
+    /// The message filters of a scripted test.
     pub(crate) filters: Filters,
-    /// The bytes of messages are counted.
+    /// Whether the bytes of messages are counted.
     pub(crate) counts_bytes: bool,
     plan: NetPlan,
     rng: Rng,
@@ -128,14 +129,14 @@ impl Network {
         &mut self.connections[a.min(b) * self.nodes + a.max(b)]
     }
 
-    /// Half as many messages as before are lost or late: where messages take longer than an election timeout, no leader is
-    /// elected (Raft paper, section 5.6).
+    /// Halves the rates of lost and late messages. No leader can be elected while messages take longer than an election
+    /// timeout (Raft, section 5.6).
     pub(crate) fn ease(&mut self) {
         self.plan.drop_ppm /= 2;
         self.plan.tail_ppm /= 2;
     }
 
-    /// Faults have ended: it loses, repeats, reorders and delays nothing unduly.
+    /// Ends all network faults, apart from a permanently cut link.
     pub(crate) fn recover(&mut self) {
         self.filters = Filters::default();
         self.plan.drop_ppm = 0;
@@ -150,8 +151,8 @@ impl Network {
         }
     }
 
-    /// Breaks the connections on which large messages queue for more than an election timeout. Each lost or overtaken
-    /// append makes a leader send all later ones again, so faults leave queues behind that no stream would have.
+    /// Breaks the connections whose backlog of large messages exceeds an election timeout. Each lost or reordered
+    /// append makes a leader resend all later ones, so faults can leave a backlog that a real stream would not have.
     pub(crate) fn break_congested(&mut self, sim: &mut Sim) {
         let until_us = sim.now_us + sim.plan.store.election_timeout_us();
         for at in 0..self.links.len() {
@@ -161,7 +162,7 @@ impl Network {
         }
     }
 
-    /// When all that was sent in order until now has arrived.
+    /// The time by which all ordered messages sent so far will have arrived.
     pub(crate) fn arrived_us(&self) -> u64 {
         self.links
             .iter()
@@ -170,7 +171,7 @@ impl Network {
             .unwrap_or(0)
     }
 
-    /// Stops or restores one direction; faults may overlap.
+    /// Blocks one direction. Blocks are counted, because faults may overlap.
     pub(crate) fn block(&mut self, from: usize, to: usize) {
         self.link_mut(from, to).blocked += 1;
     }
@@ -180,7 +181,7 @@ impl Network {
         link.blocked = link.blocked.saturating_sub(1);
     }
 
-    /// Cuts or restores one direction, whole.
+    /// Cuts one direction completely, or restores it.
     pub(crate) fn cut(&mut self, from: usize, to: usize, is_cut: bool) {
         self.link_mut(from, to).is_cut = is_cut;
     }
@@ -220,7 +221,7 @@ impl Network {
         })
     }
 
-    /// Every message of one direction takes so much longer for a while.
+    /// Adds a delay to every message in one direction until `until_us`.
     pub(crate) fn slow_down(&mut self, from: usize, to: usize, extra_us: u64, until_us: u64) {
         self.link_mut(from, to).slow = (extra_us, until_us);
     }
@@ -244,8 +245,8 @@ impl Network {
         connection.number
     }
 
-    /// Ends the connection; what is in flight is lost once the receiver knows, what is sent now at once. Each side learns of
-    /// it within `notice_us`.
+    /// Breaks a connection and schedules a reconnect. Each side notices within `notice_us`. New messages are lost at
+    /// once, and messages in flight once the receiver has noticed.
     pub(crate) fn break_connection(&mut self, sim: &mut Sim, a: usize, b: usize, notice_us: u64) {
         if !std::mem::take(&mut self.connection_mut(a, b).works) {
             return;
@@ -267,12 +268,12 @@ impl Network {
         connection.works && connection.number == number
     }
 
-    /// A side learns that a connection is open; returns whether it thought an earlier one still was.
+    /// Records that one side sees a connection as open. Returns whether it still considered an earlier one open.
     pub(crate) fn opened(&mut self, side: usize, other: usize, number: u64) -> bool {
         self.link_mut(side, other).open.replace(number).is_some()
     }
 
-    /// A side learns that a connection ended; false if it had another one, or none.
+    /// Records that one side sees a connection as closed. Returns false if that was not its open connection.
     pub(crate) fn closed(&mut self, side: usize, other: usize, number: u64) -> bool {
         let open = &mut self.link_mut(side, other).open;
         open.take_if(|open| *open == number).is_some()
@@ -282,14 +283,14 @@ impl Network {
         self.link(side, other).open
     }
 
-    /// A process died: it knows nothing any more.
+    /// Clears the connection state of a process that died.
     pub(crate) fn forget(&mut self, node: usize) {
         for other in 0..self.nodes {
             self.link_mut(node, other).open = None;
         }
     }
 
-    /// A node sends a message: it arrives once, twice or never.
+    /// Sends a message, and schedules zero, one or two deliveries.
     pub(crate) fn send(
         &mut self,
         sim: &mut Sim,
@@ -384,7 +385,7 @@ impl Network {
         self.link(from, to).traffic
     }
 
-    /// When, and on which connection, a message arrives.
+    /// Draws the delivery times of a message.
     fn arrivals(&mut self, now_us: u64, from: usize, to: usize, sent: Sent) -> Arrivals {
         let Some(number) = self
             .open_number(from, to)
@@ -446,22 +447,22 @@ impl Network {
 /// What the network needs to know of a message.
 #[derive(Clone, Copy, Debug)]
 struct Sent {
-    /// The worker.
+    /// The sending worker.
     sender: usize,
     channel: Channel,
     is_answer: bool,
-    /// How long its bytes take; zero unless they are many.
+    /// The transmission time. Zero unless the message is large.
     takes_us: u64,
-    /// The shard whose entries it brings.
+    /// The shard, if the message is a Raft append.
     appends_to: Option<ShardId>,
 }
 
-/// When a message arrives.
+/// The deliveries of a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Arrivals {
-    /// On which connection.
+    /// The number of the connection.
     number: u64,
-    /// None, one or two times; the first comes first in the list, not always in time.
+    /// The delivery times of the message and of its duplicate.
     at_us: [Option<u64>; 2],
 }
 

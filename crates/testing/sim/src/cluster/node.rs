@@ -1,4 +1,4 @@
-//! A machine: disks and clocks that outlive the processes on it.
+//! A simulated machine. Its disks and clocks outlive the processes that run on it.
 
 use quorate_proto::{CLUSTER_VERSION_MAX, Feature, Service, SessionTotals};
 use quorate_storage::disk::SimDisk;
@@ -19,12 +19,12 @@ use crate::violation::Violation;
 /// Virtual microseconds between two rounds of log housekeeping.
 const MAINTAIN_US: u64 = 100_000;
 
-/// Stores are counted from 1, nodes from 0.
+/// The node index of a store. Store ids start at 1, node indexes at 0.
 pub(crate) fn node_of(store: StoreId) -> usize {
     (store.0 - 1) as usize
 }
 
-/// What belongs to a node whose own disks are not mounted.
+/// A node's own identity and disks, set aside while it runs on empty disks.
 struct Unmounted {
     identity: Identity,
     log: SimDisk,
@@ -34,15 +34,15 @@ struct Unmounted {
 
 /// A machine of the cluster.
 pub(crate) struct Node {
-    /// Its place among the nodes.
+    /// The index in `Cluster::nodes`.
     at: usize,
     pub(crate) identity: Identity,
-    /// What its store is used for; none: it has no id yet.
+    /// The store's service state. `None` until the machine has joined and has an id.
     pub(crate) service: Option<Service>,
-    /// How often its store was told that it is removed.
+    /// How often the store was told that it was removed.
     pub(crate) told_removed: u64,
-    /// The newest cluster version that its last process knows, and that the next one will. All run today's code: a node of
-    /// an older release is one that announces no newer version to its peers.
+    /// The highest cluster version that the latest process supports. `installed_release` is that of the next process.
+    /// All nodes run the same code, and an older release is simulated by announcing a lower version to peers.
     pub(crate) release: u16,
     pub(crate) installed_release: u16,
     pub(crate) clock: Clock,
@@ -51,33 +51,33 @@ pub(crate) struct Node {
     pub(crate) process: Option<Process>,
     /// The number of workers of its latest process.
     pub(crate) workers: usize,
-    /// Each replica after the last turn.
+    /// The status of each replica after the last turn.
     pub(crate) status: Vec<ReplicaStatus>,
-    /// The same for the last process that had a turn, once it has ended.
+    /// The final `status` of the last process that ran a turn.
     status_at_death: Vec<ReplicaStatus>,
-    /// Counts starts; what was planned for an earlier one is void.
+    /// Counts process starts. Events that were scheduled for an earlier process are ignored.
     pub(crate) life: u64,
-    /// By its monotonic clock: when the last process ended, or when the present one has locked its directory.
+    /// The monotonic time at which the last process ended, or at which the current one locked its data directory.
     pub(crate) alone_since_us: u64,
-    /// A turn is planned.
+    /// Whether a turn is already scheduled.
     turn_planned: bool,
-    /// The process stands still until then.
+    /// The process is paused until this time.
     paused_until_us: u64,
-    /// It was told to shut down.
+    /// Whether the process was told to shut down.
     is_stopping: bool,
-    /// Stays down until it is started by hand.
+    /// Whether automatic restarts are off.
     pub(crate) held_down: bool,
-    /// The machine was given up: if it comes back with its disks, it is refused.
+    /// Whether the machine was declared lost. Peers must refuse it if it comes back with its disks.
     pub(crate) is_gone: bool,
-    /// Its own disks, while empty ones are in their place.
+    /// The node's own disks, while empty ones are in their place.
     unmounted: Option<Unmounted>,
-    /// Decides about rounds of scripts, and nothing else.
+    /// A separate random stream for the timing of scripts.
     script_rng: Rng,
-    /// The same for jobs.
+    /// A separate random stream for the timing of background jobs.
     job_rng: Rng,
 }
 
-/// Processes start, work and die.
+/// The life cycle of processes.
 impl Node {
     pub(crate) fn new(
         at: usize,
@@ -113,7 +113,7 @@ impl Node {
         }
     }
 
-    /// Whether its store is of the cluster: it has an id, and was not removed.
+    /// Whether the store is a member of the cluster: it has an id, and was not removed.
     pub(crate) fn is_member(&self) -> bool {
         !matches!(self.service, None | Some(Service::Removed))
     }
@@ -122,7 +122,7 @@ impl Node {
         self.process.is_some()
     }
 
-    /// Connections that begin from now on take it for a node of this release, and so do its later processes.
+    /// Sets the release that the node announces on new connections, also after restarts.
     pub(crate) fn set_release(&mut self, version: u16) {
         (self.release, self.installed_release) = (version, version);
     }
@@ -133,23 +133,22 @@ impl Node {
         process.is_some_and(|process| process.stores().all(|store| store.knows(feature)))
     }
 
-    /// Whether the process stands still.
     pub(crate) fn is_paused(&self, now_us: u64) -> bool {
         now_us < self.paused_until_us
     }
 
-    /// Whether the process of this life runs.
+    /// Whether the process with this start count is still running.
     pub(crate) fn is_alive(&self, life: u64) -> bool {
         self.is_up() && self.life == life
     }
 
-    /// Whether the controller has taken down its store since its last start.
+    /// Whether the store has registered with the controller since its last start.
     pub(crate) fn is_registered(&self) -> bool {
         let process = self.process.as_ref();
         process.is_some_and(|process| process.first().is_registered())
     }
 
-    /// Each replica after the last turn, even if that process has ended.
+    /// The status of each replica after the last turn, even if that process has ended.
     pub(crate) fn latest_status(&self) -> &[ReplicaStatus] {
         if self.status.is_empty() {
             &self.status_at_death
@@ -158,7 +157,7 @@ impl Node {
         }
     }
 
-    /// What a replica remembers of sessions; none while the node is down.
+    /// A replica's session totals, checked against its session table. `None` while the node is down.
     pub(crate) fn session_totals(&self, shard: ShardId) -> Result<Option<SessionTotals>, Violation> {
         let Some(process) = &self.process else {
             return Ok(None);
@@ -179,7 +178,7 @@ impl Node {
         }
     }
 
-    /// Starts a process, unless one runs or none may. Returns whether it did.
+    /// Starts a process, unless one is running or the node must stay down. Returns whether it started.
     pub(crate) fn start(&mut self, sim: &mut Sim, bootstrap: &Bootstrap) -> Result<bool, Stop> {
         if self.is_up() || self.held_down || self.service.is_none() {
             return Ok(false);
@@ -187,7 +186,7 @@ impl Node {
         if !sim.is_healing && sim.rng.chance(sim.plan.die_at_start_ppm) {
             self.disks.arm(&mut sim.rng, 20);
         }
-        // A disk that is full stays so.
+        // A full disk stays full across a restart.
         self.disks.may_fail |= sim.now_us < self.disks.full_until_us;
         let mut options = sim.plan.store_of(self.at);
         options.seed = sim.rng.next_u64();
@@ -196,7 +195,7 @@ impl Node {
         self.turn_planned = false;
         self.is_stopping = false;
         let times = self.clock.times(sim.now_us);
-        // Every other process has spent all the time since the one before ended on opening its disks.
+        // Every second process is treated as having held the directory lock since its predecessor ended.
         if !self.life.is_multiple_of(2) {
             self.alone_since_us = times.mono_us;
         }
@@ -241,7 +240,7 @@ impl Node {
         Ok(true)
     }
 
-    /// The process ends; with it the machine's power, perhaps.
+    /// Ends the process. With `Death::PowerLoss` the machine reboots as well.
     pub(crate) fn die(&mut self, sim: &mut Sim, how: Death, why: &str) {
         sim.counts.deaths += 1;
         let seeds = (sim.rng.next_u64(), sim.rng.next_u64());
@@ -264,7 +263,7 @@ impl Node {
         self.disks.disarm();
     }
 
-    /// The machine, on which no process runs, loses its power and comes back.
+    /// Power-cycles a machine on which no process runs.
     pub(crate) fn reboot(&mut self, now_us: u64, seeds: (u64, u64), rng: &mut Rng) {
         self.disks.lose_power(seeds);
         self.clock.boot(now_us, rng);
@@ -276,7 +275,7 @@ impl Node {
         sim.after(us, Event::Due { node, life, what });
     }
 
-    /// Plans the next tick by the node's clock as it runs now, and so much later.
+    /// Schedules the next tick according to the clock's current rate, plus `late_us`.
     pub(crate) fn plan_tick(&self, sim: &mut Sim, late_us: u64) {
         if let Some(process) = &self.process {
             let at = self.clock.when(sim.now_us, process.next_tick_us) + late_us;
@@ -284,7 +283,7 @@ impl Node {
         }
     }
 
-    /// Something came in.
+    /// Delivers an input to the process, if there is one.
     pub(crate) fn input(&mut self, sim: &mut Sim, input: Input) {
         if let Some(process) = &mut self.process {
             process.input(input);
@@ -292,7 +291,7 @@ impl Node {
         }
     }
 
-    /// Plans a turn, unless one is planned or the process stands still.
+    /// Schedules a turn, unless one is scheduled or the process is paused.
     pub(crate) fn wake(&mut self, sim: &mut Sim) {
         let delay_us = sim.rng.below(100);
         if !self.turn_planned && sim.now_us >= self.paused_until_us {
@@ -302,7 +301,7 @@ impl Node {
         }
     }
 
-    /// The process takes what has come in, unless it stands still.
+    /// Runs one iteration of the process's event loop, unless it is paused.
     pub(crate) fn turn(&mut self, sim: &mut Sim) -> Option<Turn> {
         self.turn_planned = false;
         if sim.now_us < self.paused_until_us {
@@ -326,7 +325,7 @@ impl Node {
         Some(turn)
     }
 
-    /// What a turn gave to the disks takes its time, and after a tick comes the next.
+    /// Schedules the completion of the I/O, scripts and jobs that a turn started, and the next tick.
     pub(crate) fn end_turn(&mut self, sim: &mut Sim, turn: &Turn) {
         for &worker in &turn.begin_sync {
             self.begin_sync(sim, worker);
@@ -339,7 +338,8 @@ impl Node {
             self.later(sim, takes_us, Due::Durable { worker, up_to });
         }
         for &(worker, number) in &turn.rounds {
-            // A long one outlasts an election. Each batch has several, and all others wait for it.
+            // A long round of scripts outlasts an election. Long rounds are rarer with cross-shard batches, because a
+            // batch has several and blocks all other batches.
             let rarity = if sim.plan.transactions.is_some() { 300 } else { 40 };
             let is_long = !sim.is_healing && self.script_rng.one_in(rarity);
             let (least_us, most_us) = if is_long {
@@ -373,7 +373,7 @@ impl Node {
         self.later(sim, takes_us, Due::Synced { worker });
     }
 
-    /// Something is due for the process.
+    /// Delivers a timer or I/O completion. I/O is postponed while the disks are stalled.
     pub(crate) fn due(&mut self, sim: &mut Sim, what: Due) -> Result<(), Stop> {
         if matches!(what, Due::Synced { .. } | Due::Durable { .. })
             && let Some(until_us) = self.disks.stalled_until(sim.now_us)
@@ -433,12 +433,11 @@ impl Node {
         self.input(sim, Input::Shutdown);
     }
 
-    /// Whether it was told to stop.
     pub(crate) fn is_stopping(&self) -> bool {
         self.is_stopping
     }
 
-    /// Whether it was told to stop and has nothing left to do.
+    /// Whether the process was told to shut down and has drained.
     pub(crate) fn has_shut_down(&self) -> bool {
         let process = self.process.as_ref().filter(|_| self.is_stopping);
         process
@@ -446,9 +445,9 @@ impl Node {
     }
 }
 
-/// What faults do to a machine.
+/// Fault injection on a machine.
 impl Node {
-    /// The process stands still.
+    /// Pauses the process, like `SIGSTOP`. The clocks keep running.
     pub(crate) fn pause(&mut self, sim: &mut Sim, for_us: u64) {
         if self.is_up() {
             self.paused_until_us = sim.now_us + for_us;
@@ -456,27 +455,27 @@ impl Node {
         }
     }
 
-    /// A pause ends, unless another has begun.
+    /// Resumes the process, unless another pause has begun.
     pub(crate) fn resume(&mut self, sim: &mut Sim) {
         if self.is_up() && sim.now_us >= self.paused_until_us {
             self.wake(sim);
         }
     }
 
-    /// A host stops a virtual machine, clocks and all, and lets it go on later.
+    /// Pauses the process and its clocks, as when a host suspends a virtual machine.
     pub(crate) fn pause_machine(&mut self, sim: &mut Sim, for_us: u64) {
         self.clock.stand_still(sim.now_us, for_us);
         self.pause(sim, for_us);
         self.plan_tick(sim, 0);
     }
 
-    /// The log's disk has so many bytes left for new files until the time given. The process may stop for it.
+    /// Limits the log disk's free space for `for_us`. The process is allowed to stop because of it.
     pub(crate) fn fill_disk(&mut self, sim: &mut Sim, left_bytes: u64, for_us: u64) {
         self.disks.fill(left_bytes, sim.now_us + for_us);
         sim.after(for_us, Event::Freed { node: self.at });
     }
 
-    /// Faults have ended: it works as it should.
+    /// Ends all faults on this machine.
     pub(crate) fn recover(&mut self, sim: &mut Sim) {
         self.disks.recover();
         self.held_down = self.told_removed > 0;
@@ -486,13 +485,14 @@ impl Node {
         self.wake(sim);
     }
 
-    /// Whether it runs on empty disks under its old id, or comes back although it was given up: no node may talk to it,
-    /// it may serve no client, and it stops when it hears why (P7).
+    /// Whether the node runs on empty disks under its old id, or came back after it was declared lost. No peer may talk
+    /// to such a node, it must serve no client, and it stops when it is refused (P7).
     pub(crate) fn is_impostor(&self) -> bool {
         self.unmounted.is_some() || self.is_gone
     }
 
-    /// Puts empty disks in place of its own while it is down. Started, it comes under its old id as another incarnation.
+    /// Replaces the disks of a stopped node with empty ones. The node then starts under its old id with a new
+    /// incarnation.
     pub(crate) fn mount_empty_disks(&mut self, seed: u64) {
         assert!(!self.is_up(), "node {} runs", self.at + 1);
         let own = Unmounted {
@@ -505,7 +505,7 @@ impl Node {
         self.unmounted.get_or_insert(own);
     }
 
-    /// Puts its own disks back while it is down.
+    /// Gives a stopped node its own disks back.
     pub(crate) fn mount_own_disks(&mut self) {
         assert!(!self.is_up(), "node {} runs", self.at + 1);
         if let Some(own) = self.unmounted.take() {

@@ -1,7 +1,7 @@
-//! One process: its workers on one engine, and the messages between them.
+//! A simulated server process: its workers, their shared engine, and the messages between them.
 //!
-//! In a turn of the process, workers take turns in any order until none has anything left to do. But now and then one rests,
-//! as a thread does that is not scheduled: until the next tick at most.
+//! In one turn of the process, the workers run in random order until none has work left. To simulate thread scheduling,
+//! a worker is occasionally descheduled, until the next tick at most.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ use super::turn::{Connection, Stop, Turn};
 use super::worker::{ROUNDS_MAX, Worker};
 use crate::rng::Rng;
 
-/// In one of so many turns a worker begins to rest.
+/// A worker is descheduled in one of this many turns.
 const REST_ONE_IN: u64 = 12;
 
 fn open_failed(disk: &SimDisk, error: &OpenError) -> Stop {
@@ -52,22 +52,23 @@ pub(crate) struct Process {
     pub(crate) workers: Vec<Worker>,
     /// The monotonic time before which no tick may come (L1).
     pub(crate) next_tick_us: u64,
-    /// Decides which worker runs, and nothing else.
+    /// A separate random stream for scheduling the workers.
     rng: Rng,
-    /// The connections that are open, numbered as the workers will, and how many there have been.
+    /// The open peer connections, with the numbers that the workers give them. `link_count` is the last number.
     links: BTreeMap<StoreId, u64>,
     link_count: u64,
-    /// What has come on worker links, by its reader. It waits while the first worker has yet to hand worker links out.
+    /// Messages from worker links, each with its receiving worker. They wait until the first worker has handed out the
+    /// links of new connections.
     unread: Vec<(usize, Input)>,
     pub(crate) relaying: Relaying,
-    /// Of all workers, after the last turn.
+    /// The sum of all workers' counters after the last turn.
     pub(crate) counters: Counters,
     pub(crate) notes: Vec<String>,
-    /// A log has damage that may have hit shards which it does not list.
+    /// Whether a log has damage that may affect shards which it does not list.
     pub(crate) has_unlisted_damage: bool,
 }
 
-/// Whose disks, and how to start from them.
+/// The identity, disks and settings with which a process starts.
 pub(crate) struct Startup<'a> {
     pub(crate) identity: Identity,
     pub(crate) process: u64,
@@ -86,7 +87,7 @@ pub(crate) struct Startup<'a> {
 }
 
 impl Process {
-    /// Starts: formats empty disks first, as the server does.
+    /// Starts a process. Empty disks are formatted first, as the server does.
     pub(crate) fn start(startup: &Startup<'_>, times: Times) -> Result<Self, Stop> {
         let open_logs = |count: Option<usize>| {
             LogSet::find(
@@ -103,9 +104,9 @@ impl Process {
         let store = startup.identity.store;
         let mut logs = open_logs(startup.is_formatted.then_some(startup.workers))?;
         let mut engine = ModelEngine::open(startup.engine)?;
-        // The log comes last when a store is formatted: without it, nothing was promised. With it, the
-        // engine was lost, and what it held comes from the log or from the peers.
-        // A store that begins without a replica has nothing to write there.
+        // Formatting writes the log last, so a store without a log has acknowledged nothing. A log without an engine
+        // means that the engine was lost, and its content is restored from the log or from peers. A store that begins
+        // without a replica writes nothing to its log.
         let is_unformatted = Store::is_unformatted(&engine)?;
         let has_first = !startup.bootstrap.log_batch(store).ops.is_empty();
         let is_new = !startup.is_formatted
@@ -129,7 +130,7 @@ impl Process {
         let (logs, recovered): (Vec<_>, Vec<_>) = logs.into_iter().unzip();
         let notes: Vec<String> = recovered.iter().flat_map(|of| of.notes.clone()).collect();
         let has_unlisted_damage = recovered.iter().any(|of| of.unlisted_quarantined);
-        // What a killed process left in memory must not be vouched for (P1).
+        // Writes that a killed process left in the page cache must be made durable before they are acknowledged (P1).
         engine.durability().make_durable()?;
         let parts = recovered.into_iter().map(|recovered| {
             let machine: Box<dyn StateMachine> = Box::new(Controller::default());
@@ -173,12 +174,12 @@ impl Process {
         Ok(process)
     }
 
-    /// The worker that speaks for the store, and has the controller's shard.
+    /// The first worker's store. It represents the node to its peers and has the controller's shard.
     pub(crate) fn first(&self) -> &Store {
         &self.workers[0].store
     }
 
-    /// The worker that is looked at for what all of them must know. Others have to tell it most of that.
+    /// The last worker. Checks read node-wide state from it, because that also tests the propagation between workers.
     pub(crate) fn last(&self) -> &Worker {
         &self.workers[self.workers.len() - 1]
     }
@@ -192,7 +193,7 @@ impl Process {
         self.workers.iter().map(|worker| &worker.store)
     }
 
-    /// Whether the workers have taken all that they were told by each other.
+    /// Whether no messages between workers are pending.
     pub(crate) fn is_settled(&self) -> bool {
         !self.workers.iter().any(Worker::has_mail)
     }
@@ -210,14 +211,15 @@ impl Process {
         })
     }
 
-    /// Takes an input. Those from direct connections may concern the circuits.
+    /// Takes an input. Inputs from direct connections pass through the relay logic first.
     pub(crate) fn input(&mut self, input: Input) {
         for input in self.relaying.take(input) {
             self.distribute(input);
         }
     }
 
-    /// Lets the circuits work before a turn. `timing_of` is what the server reads from a peer's settings.
+    /// Runs the relay logic before a turn. `timing_of` gives a peer's lease timing, which the server reads from the
+    /// peer's settings.
     pub(crate) fn run_circuits(
         &mut self,
         times: Times,
@@ -281,7 +283,7 @@ impl Process {
         self.workers[number].inbox.push_back(input);
     }
 
-    /// Gives what a client has done to the worker that has its connection.
+    /// Delivers a client's action to the worker that owns its connection.
     pub(super) fn arrive(&mut self, connection: Connection, arrival: Arrival) {
         let number = connection.0 as usize % self.workers.len();
         self.workers[number]
@@ -290,12 +292,12 @@ impl Process {
             .push_back((connection, arrival));
     }
 
-    /// Whether a peer is the one that was first seen under its id; from now on it is, if none was (P7).
+    /// Whether a peer has the incarnation that was first seen under its id. Records it at first contact (P7).
     pub(crate) fn knows(&mut self, peer: Identity, disk: &ModelDisk) -> Result<bool, Stop> {
         knows(&mut self.workers[0].store, peer, disk)
     }
 
-    /// One turn. What it gave before it stopped counts.
+    /// Runs one turn. If the process stops midway, the effects up to that point still count.
     pub(crate) fn turn(&mut self, times: Times, tick_us: u64) -> Turn {
         let mut turn = Turn {
             mono_us: times.mono_us,

@@ -1,4 +1,5 @@
-//! What is going to happen: events by virtual time; those of one moment in the order in which they were made.
+//! The event queue, ordered by virtual time. Events at the same time come in insertion order, which keeps runs
+//! deterministic.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -25,13 +26,12 @@ impl<T> PartialOrd for Planned<T> {
 }
 
 impl<T> Ord for Planned<T> {
-    /// The earliest is the greatest: the heap gives the greatest first.
+    /// Reversed, because `BinaryHeap` is a max-heap.
     fn cmp(&self, other: &Self) -> Ordering {
         (other.at_us, other.number).cmp(&(self.at_us, self.number))
     }
 }
 
-/// The queue.
 #[derive(Debug)]
 pub(crate) struct Queue<T> {
     heap: BinaryHeap<Planned<T>>,

@@ -1,4 +1,5 @@
-//! A process's circuits: the shipped code that connects two nodes through a third, driven as the server drives it.
+//! Drives the production code for circuits, as the server does. A circuit connects two nodes through a third one while
+//! their direct link is cut.
 
 use bytes::Bytes;
 use quorate_proto::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, CircuitHello, CircuitMessage, PeerMessage};
@@ -10,11 +11,11 @@ pub(crate) struct Relaying {
     pub(crate) circuits: Circuits,
     identity: Identity,
     process: u64,
-    /// Messages of circuits that wait for the next turn, each with the node that it came from last.
+    /// Circuit messages that wait for the next turn, each with its last hop.
     arrived: Vec<(StoreId, CircuitMessage)>,
 }
 
-/// Answers the questions of [`Circuits`]. Simulated connections have neither certificates nor buffers.
+/// The [`DirectLinks`] of a simulated process. Its connections have no certificates and no buffers.
 struct Links<F> {
     identity: Identity,
     process: u64,
@@ -56,7 +57,7 @@ impl Relaying {
         }
     }
 
-    /// Shows the circuits an input from a direct connection. Returns what the store gets in its place.
+    /// Passes an input from a direct connection through the circuits. Returns the inputs that the store gets instead.
     pub(super) fn take(&mut self, input: Input) -> impl Iterator<Item = Input> + use<> {
         let mut ended = Vec::new();
         let input = match input {
@@ -85,7 +86,8 @@ impl Relaying {
         ended.into_iter().map(down).chain(input)
     }
 
-    /// Takes the messages that have arrived, and the time if a tick is due. `knows` is the check of P7.
+    /// Processes the messages that have arrived, and the timer if a tick is due. `knows` checks a peer's incarnation
+    /// (P7).
     pub(super) fn run(
         &mut self,
         tick_at_us: Option<u64>,
@@ -107,7 +109,7 @@ impl Relaying {
         events
     }
 
-    /// The next hop of a message for a store, and the message as it goes there.
+    /// The next hop for a message to a store, and the message, wrapped if it is relayed.
     pub(crate) fn route(&self, to: StoreId, message: PeerMessage) -> (StoreId, PeerMessage) {
         let wrapped = self.circuits.wrap(to, Channel::Raft, &message);
         wrapped.unwrap_or((to, message))

@@ -1,8 +1,8 @@
-//! A client library for the workloads that describe an operation as a request and judge its outcome. It sends the Redis
-//! commands for the request on a real connection, and reads the outcome from the reply; see `translation`.
+//! A small Redis client for workloads that describe operations as `ClientRequest`s. It sends a request's commands on a
+//! simulated connection, and turns the reply into an outcome (see `translation`).
 //!
-//! Judges find a write in the log by the seed of its commands, and a session draws a seed of its own for each attempt. So
-//! this module also notes which seeds the sessions have given to which write.
+//! Checkers find a write in the log by its seed, but a session draws a new seed for each attempt. This module therefore
+//! also records which seed a session gave to which write.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,10 +14,10 @@ use super::translation::{self, Expected, Words};
 use super::turn::Connection;
 use crate::violation::Violation;
 
-/// What a client knows whose connection is gone.
+/// The outcome of a request whose connection was lost.
 pub(crate) const CONNECTION_LOST: ClientOutcome = ClientOutcome::Unknown(UnknownReason::ConnectionLost);
 
-/// Requests share a connection if all of this is equal.
+/// Requests with equal routes share a connection.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Route {
     pub(super) node: usize,
@@ -38,9 +38,9 @@ impl Route {
 
 /// A reply that has not come yet.
 enum Awaited {
-    /// For `SELECT` or `READONLY`. If it were refused, later commands would not do what their client thinks.
+    /// The reply to `SELECT` or `READONLY`. It must succeed, or later commands would not do what the client expects.
     Setting,
-    /// For a command before `EXEC`. If it is refused, the reply to `EXEC` says so too.
+    /// The reply to a command before `EXEC`. It is ignored, because the reply to `EXEC` repeats a refusal.
     Queued,
     Outcome {
         id: RequestId,
@@ -72,8 +72,8 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    /// The connection for a request, unless it needs a new one. It does if an equal write is waiting there: the two could
-    /// not be told apart when the session makes requests of them.
+    /// The connection to reuse for a request, if any. A write needs a new connection if an equal write is pending,
+    /// because their seeds could not be told apart.
     pub(super) fn connection_for(&self, route: Route, body: &ForwardBody) -> Option<Connection> {
         let connection = *self.current.get(&route)?;
         let has_twin = written_run(body).is_some_and(|run| self.pipelines[&connection].find(run).is_some());
@@ -122,7 +122,7 @@ impl Requests {
         self.pending.get(&id).copied()
     }
 
-    /// A session has made a request of the commands of a write.
+    /// Records the seed that a session gave to a write.
     pub(super) fn made(&mut self, connection: Connection, made: &Run) {
         if let Some(sent) = self
             .pipelines
@@ -133,7 +133,7 @@ impl Requests {
         }
     }
 
-    /// Takes a reply. Gives it back if its connection is not one of these.
+    /// Takes a reply. Returns it unchanged if this module does not own its connection.
     pub(super) fn received(
         &mut self,
         connection: Connection,
@@ -160,7 +160,7 @@ impl Requests {
         Ok(None)
     }
 
-    /// The client gives a connection up: its requests end without an outcome.
+    /// Abandons a connection. Its pending requests end with an unknown outcome.
     pub(super) fn abandon(&mut self, connection: Connection) {
         let Some(pipeline) = self
             .pipelines
@@ -176,7 +176,7 @@ impl Requests {
         self.stop_using(route, connection);
     }
 
-    /// A connection has ended. Its clients are not told here: if their node has died, they learn it from that.
+    /// Forgets a closed connection without telling its clients. If their node died, they are told separately.
     pub(super) fn forget(&mut self, connection: Connection) {
         if let Some(pipeline) = self.pipelines.remove(&connection) {
             pipeline.ids().for_each(|id| _ = self.pending.remove(&id));

@@ -1,4 +1,5 @@
-//! What stands in for the threads that run scripts: the real interpreter, with limits that count steps instead of time.
+//! Simulates the threads that run Lua scripts. It uses the real interpreter, with limits that count steps instead of
+//! time. A *round* is a batch of scripts that one shard runs in sequence.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -10,21 +11,21 @@ use quorate_resp::client::{Access, Caller};
 use quorate_store::kv::scripts::{Runner, ScriptCall, ScriptMode, Shard};
 use quorate_store::{Round, Rounded};
 
-/// How the reply of a script that was cut off begins.
+/// The prefix of the error for a script that exceeded its limits.
 pub(crate) const CUT_OFF: &str = "CUTOFF";
 
-/// How often the interpreter may ask whether a script must stop.
+/// A script is aborted after the interpreter has polled its stop flag this often.
 const POLLS_MAX: u64 = 64;
 const MEMORY_BYTES: usize = 2 << 20;
 
-/// The rounds of a process.
+/// A worker's rounds of scripts.
 #[derive(Default)]
 pub(super) struct Rounds {
-    /// Made for the first script, since most processes run none.
+    /// Created on first use, because most processes run no script.
     worker: Option<Worker>,
     pub(super) running: BTreeMap<u64, Round>,
     begun: u64,
-    /// What the next turn takes.
+    /// Results for the worker's next turn.
     pub(super) ended: Vec<Rounded>,
 }
 
@@ -36,7 +37,8 @@ impl Rounds {
         self.begun
     }
 
-    /// Runs a round, with time for so many scripts. That happens at its end, when the engine is farthest from its view.
+    /// Executes a round, with time for `scripts` scripts. Doing this at the round's end makes its view of the engine as
+    /// stale as possible.
     pub(super) fn end(&mut self, number: u64, scripts: u64) {
         if let Some(round) = self.running.remove(&number) {
             let worker = self.worker.get_or_insert_with(Worker::new);

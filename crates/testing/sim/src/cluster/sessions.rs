@@ -1,5 +1,5 @@
-//! The server's side of client connections. Each has the production [`ClientSession`], which runs within the turn of its
-//! worker and may call the store's fast path, as in the server's reactor. Only the socket is simulated.
+//! The server side of client connections. Each has a production [`ClientSession`], which runs within its worker's turn
+//! and may call the store's fast path, as in the server's reactor. Only the socket is simulated.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,7 +20,7 @@ const CALLS_MAX: usize = 100_000;
 /// What a session needs of its worker.
 pub(super) trait Driver: FastPath + 'static {
     fn store(&mut self) -> &mut Store;
-    /// Hands a request to the store. A read whose answer has more than `room` bytes is deferred.
+    /// Hands a request to the store. A read whose answer exceeds `room` bytes is deferred (backpressure).
     fn submit(&mut self, times: Times, request: ClientRequest, room: Option<u32>) -> Result<(), Stop>;
 }
 
@@ -81,7 +81,7 @@ impl Sessions {
                 Arrival::Bytes(bytes, limits) => {
                     open.limits = *limits;
                     open.session.receive(bytes);
-                    // One read of a socket brings all that has arrived.
+                    // As with a real socket, one read returns everything that has arrived.
                     if matches!(self.arrivals.front(), Some((next, Arrival::Bytes(..))) if *next == connection)
                     {
                         continue;
@@ -122,7 +122,7 @@ impl Sessions {
         self.open.insert(connection, open);
     }
 
-    /// The node begins to shut down, which ends the connections of blocked clients.
+    /// Begins the node's shutdown, which closes the connections of blocked clients.
     pub(super) fn stop(
         &mut self,
         driver: &mut impl Driver,
@@ -139,7 +139,7 @@ impl Sessions {
         Ok(())
     }
 
-    /// Brings a session the outcome of its request.
+    /// Delivers the outcome of a request to its session.
     pub(super) fn complete(
         &mut self,
         driver: &mut impl Driver,
@@ -153,7 +153,8 @@ impl Sessions {
         })
     }
 
-    /// The store has deferred a read. Its session decides when it is resumed; without a session it is at once.
+    /// Hands a deferred read to its session, which decides when to resume it. A read without a session is resumed at
+    /// once.
     pub(super) fn defer(
         &mut self,
         driver: &mut impl Driver,
@@ -169,7 +170,7 @@ impl Sessions {
         self.run(driver, connection, times, turn, |session, _| session.defer(read))
     }
 
-    /// Lets a session do `work`, and then go on until it waits for the store or the client.
+    /// Calls `work` on a session, then runs the session until it waits for the store or the client.
     fn run(
         &mut self,
         driver: &mut impl Driver,
@@ -232,7 +233,7 @@ impl Sessions {
 }
 
 impl Open {
-    /// The client reads at once whatever the session has written.
+    /// Decodes the session's output. The simulated client reads it at once.
     fn send_replies(&mut self, connection: Connection, turn: &mut Turn) {
         self.partial.extend_from_slice(&self.session.output().split());
         let mut at = 0;

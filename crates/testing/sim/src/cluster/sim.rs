@@ -1,4 +1,5 @@
-//! What all parts of a simulation share: the plan, virtual time with what is going to happen, chance, and the record.
+//! The state that all parts of a simulation share: the plan, virtual time, the event queue, the random generator, the
+//! trace and the counters.
 
 use super::event::Event;
 use super::queue::Queue;
@@ -13,7 +14,7 @@ pub(crate) struct Sim {
     pub(crate) rng: Rng,
     pub(crate) trace: Trace,
     pub(crate) counts: Counts,
-    /// Faults have ended, and clients ask for nothing of their own.
+    /// True in the liveness phase: no faults are injected, and clients start no new random operations.
     pub(crate) is_healing: bool,
     queue: Queue<Event>,
 }
@@ -31,24 +32,25 @@ impl Sim {
         }
     }
 
-    /// Something happens then.
+    /// Schedules an event at a virtual time.
     pub(crate) fn at(&mut self, at_us: u64, event: Event) {
         self.queue.push(at_us, event);
     }
 
-    /// Something happens after so much time.
+    /// Schedules an event after a delay.
     pub(crate) fn after(&mut self, us: u64, event: Event) {
         self.queue.push(self.now_us + us, event);
     }
 
-    /// The next event by `until_us`, at its time; without one, time is that.
+    /// Pops the next event up to `until_us` and advances the time to it. If there is none, advances the time to
+    /// `until_us`.
     pub(crate) fn next(&mut self, until_us: u64) -> Option<Event> {
         let next = self.queue.pop(until_us);
         self.now_us = next.as_ref().map_or(self.now_us.max(until_us), |(at, _)| *at);
         next.map(|(_, event)| event)
     }
 
-    /// Records what happens now, by the numbers that tell it from other events, and by its line.
+    /// Records an event in the trace. `words` go into the digest, and `line` is its readable form.
     pub(crate) fn record(&mut self, words: &[u64], line: impl FnOnce() -> String) {
         self.trace.event(self.now_us, words, line);
     }

@@ -1,4 +1,5 @@
-//! The Redis commands that ask for a request, and the outcome that a reply tells: the reverse of what a session does.
+//! Translates a `ClientRequest` into Redis commands, and a reply into a `ClientOutcome`. This is the inverse of what a
+//! session does.
 
 use bytes::Bytes;
 use quorate_client_core::resp::Reply;
@@ -15,7 +16,7 @@ use quorate_store::{ClientOutcome, ClientRequest, Refusal, Target, error_replies
 /// A command with its arguments.
 pub(super) type Words = Vec<Bytes>;
 
-/// How the errors begin with which a node refuses a command before the cluster has switched to its version.
+/// Prefixes of the errors for a command that needs a newer cluster version.
 const TOO_NEW: [&str; 4] = [
     "ERR unknown command",
     "ERR WATCHMARK needs",
@@ -23,7 +24,8 @@ const TOO_NEW: [&str; 4] = [
     "LOADING",
 ];
 
-/// The database of a request and its commands, of which the last gets the reply. `None` if no command asks for it.
+/// The database and Redis commands for a request. The last command's reply is the outcome. `None` if Redis has no
+/// command for the request.
 pub(super) fn commands_of(request: &ClientRequest) -> Option<(u8, Vec<Words>)> {
     let Target::Slot(_) = request.target else {
         return None;
@@ -49,7 +51,7 @@ pub(super) fn commands_of(request: &ClientRequest) -> Option<(u8, Vec<Words>)> {
     Some((database, lines))
 }
 
-/// The database and the commands of a request that carries commands whole.
+/// The database and commands of a request that carries verbatim commands.
 pub(super) fn run_of(body: &ForwardBody) -> Option<(u8, &Run)> {
     match body {
         ForwardBody::Write(Op::Run(run)) => Some((0, run)),
@@ -60,13 +62,14 @@ pub(super) fn run_of(body: &ForwardBody) -> Option<(u8, &Run)> {
     }
 }
 
-/// Whether a session puts this command into the log as it is, also outside a transaction. Others become compact
-/// operations, which have no seed by which a judge could find them.
+/// Whether a session logs this command verbatim, even outside a transaction. Other commands become compact operations,
+/// which have no seed by which a checker could find them.
 pub(crate) fn is_logged_whole(command: &[Bytes]) -> bool {
     commands::find(&command[0]).is_none_or(|spec| matches!(spec.route, Route::Whole))
 }
 
-/// Whether both have the same commands, apart from the mark with which a session asks for the corrected form of one.
+/// Whether two runs have the same commands, ignoring the mark with which a session asks for a command's corrected
+/// behaviour.
 pub(crate) fn has_same_commands(one: &Run, other: &Run) -> bool {
     let is_same =
         |(a, b): (&Words, &Words)| commands::unmarked(&a[0]) == commands::unmarked(&b[0]) && a[1..] == b[1..];
@@ -162,12 +165,12 @@ fn expiry_option(expiry: SetExpiry) -> Option<Words> {
     }
 }
 
-/// Which kind of answer the reply to a request stands for.
+/// The kind of answer to decode from a reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Expected {
     /// OK, null, a number or a string, as for a compact operation on a string.
     Plain,
-    /// Any reply, as for commands that are carried whole.
+    /// Any reply, for commands that are logged verbatim.
     Whole,
     /// The marks of `WATCHMARK`.
     Marks,
@@ -196,7 +199,7 @@ impl Expected {
             (Self::Plain, Reply::Error(text)) if text == CommandError::NotAnInteger.to_string() => {
                 Answer::Error(CommandError::NotAnInteger)
             }
-            // The judges accept any other reply only on the keys whose answers they do not check.
+            // The checkers accept any other reply only on keys whose answers they do not check.
             (_, reply) => Answer::Reply(proto::Reply::of(|writer| self.write(&reply, writer))),
         })
     }
@@ -220,7 +223,7 @@ impl Expected {
     }
 }
 
-/// The outcome that an error tells, unless it is the answer of a command that has run.
+/// The outcome for a cluster error. `None` if the error is the reply of a command that ran.
 fn failure_of(text: &str) -> Option<ClientOutcome> {
     let mut numbers = text
         .split([' ', ':', ';'])

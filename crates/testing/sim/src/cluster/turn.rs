@@ -1,4 +1,5 @@
-//! What a turn of a process gives, and why a process ends by itself.
+//! The effects of a turn (one iteration of a process's event loop), and the reasons for which a process stops by
+//! itself.
 
 use quorate_client_core::resp::Reply;
 use quorate_proto::{CommandError, PeerMessage, Published, Run};
@@ -18,7 +19,8 @@ use crate::violation::Violation;
 pub struct Connection(pub(super) u32);
 
 impl Connection {
-    /// A session's requests have its number in the upper half of their ids. No other requests have ids in this range.
+    /// The range of connection numbers. A session puts its number in the upper half of its request ids, and no other
+    /// requests have such ids.
     const NUMBERS: std::ops::Range<u32> = 1 << 27..1 << 28;
 
     pub(super) fn nth(count: u32) -> Self {
@@ -35,17 +37,17 @@ impl Connection {
 /// Why a process ended by itself.
 #[derive(Debug)]
 pub(crate) enum Stop {
-    /// The simulated disk died under it, as planned.
+    /// An injected crash happened inside a disk operation.
     Down,
     /// The log failed (P2).
     Log(String),
     /// The engine failed.
     Engine(String),
-    /// It was told that its store was removed.
+    /// The process learned that its store was removed.
     Gone,
-    /// It found itself in a state that must not be.
+    /// The process reached an invalid state.
     Broken(String),
-    /// Housekeeping of its log does not end.
+    /// Log housekeeping does not terminate.
     Endless(String),
     /// A check inside the process has failed.
     Violation(Violation),
@@ -80,47 +82,47 @@ impl From<StoreError> for Stop {
     }
 }
 
-/// What a turn gave, in order.
+/// The effects of a turn, in order.
 #[derive(Default)]
 pub(crate) struct Turn {
-    /// Its monotonic time.
+    /// The node's monotonic time.
     pub(crate) mono_us: u64,
-    /// A tick passed.
+    /// Whether the turn included a tick.
     pub(crate) ticked: bool,
-    /// It took a read under a lease.
+    /// Whether a read was served under a lease.
     pub(crate) used_lease: bool,
-    /// Reads that it served as a follower.
+    /// The number of follower reads served.
     pub(crate) follower_reads: u64,
     pub(crate) coverage: Coverage,
     pub(crate) sends: Vec<(StoreId, PeerMessage)>,
-    /// For each of those, the worker on whose connection it goes out; `None` if that has ended, and the worker has not heard.
+    /// For each of `sends`, the sending worker. `None` if that worker's connection has closed without it knowing.
     pub(crate) senders: Vec<Option<usize>>,
     /// The outcomes of requests that came without a connection.
     pub(crate) replies: Vec<(RequestId, ClientOutcome)>,
-    /// What its sessions have replied, and the connections that they have closed.
+    /// The sessions' replies.
     pub(crate) received: Vec<(Connection, Reply)>,
     pub(crate) closed: Vec<Connection>,
-    /// The commands of the writes that its sessions have made.
+    /// The commands of the writes that sessions submitted.
     pub(crate) runs: Vec<(Connection, Run)>,
-    /// Stores whose connection it was told of, and whether that began or ended.
+    /// The peers that connected (`true`) or disconnected (`false`).
     pub(crate) peers: Vec<(StoreId, bool)>,
-    /// The rounds of scripts that it began: the worker, and its number for the round.
+    /// The rounds of scripts that were started, as worker and round number.
     pub(crate) rounds: Vec<(usize, u64)>,
-    /// The same for jobs.
+    /// The background jobs that were started, as worker and job number.
     pub(crate) jobs: Vec<(usize, u64)>,
     pub(crate) published: Vec<Published>,
     pub(crate) notices: Vec<Notice>,
-    /// The numbers of subscribers that it was told, whatever their topics.
+    /// The subscriber counts that the process was given, for any topic.
     pub(crate) subscribers: Vec<u32>,
-    /// What was given to the log, for the oracles.
+    /// The operations sent to the log, for the oracles.
     pub(crate) log: Vec<LogOp>,
     /// Entries that were applied.
     pub(crate) applied: Vec<(ShardId, Entry)>,
-    /// By worker.
+    /// The workers' requests to make the engine durable.
     pub(crate) make_durable: Vec<(usize, BatchSeq)>,
-    /// The workers of which a log write waits for a sync, while none was under way.
+    /// The workers that need a log sync and had none in progress.
     pub(crate) begin_sync: Vec<usize>,
-    /// A worker with something to do rests for so long.
+    /// The time until a descheduled worker with pending work runs again.
     pub(crate) rests_us: Option<u64>,
     /// Why the process stopped, if it did.
     pub(crate) stop: Option<Stop>,

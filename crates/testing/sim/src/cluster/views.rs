@@ -1,4 +1,4 @@
-//! How the cluster stands, as its nodes say themselves.
+//! Accessors for the cluster's state, as the nodes themselves report it.
 
 use quorate_proto::Service;
 use quorate_raft::Role;
@@ -8,12 +8,12 @@ use quorate_store::ReplicaStatus;
 use super::Cluster;
 
 impl Cluster {
-    /// Every shard that ever was, the controller's included, in ascending order.
+    /// Every shard that has ever existed, including the controller's, in ascending order.
     pub(crate) fn shards(&self) -> &[u64] {
         &self.shards
     }
 
-    /// The replicas of a node after its last turn.
+    /// Stores the status of a node's replicas after a turn.
     pub(crate) fn has_replicas(&mut self, node: usize, replicas: Vec<ReplicaStatus>) {
         for replica in &replicas {
             if let Err(at) = self.shards.binary_search(&replica.shard.0) {
@@ -23,7 +23,7 @@ impl Cluster {
         self.nodes[node].status = replicas;
     }
 
-    /// A shard's replica on a node after its last turn; none while the node is down.
+    /// The status of a shard's replica on a node after its last turn. `None` while the node is down.
     pub(crate) fn replica(&self, node: usize, shard: u64) -> Option<&ReplicaStatus> {
         let mut replicas = self.nodes[node].status.iter();
         replicas.find(|replica| replica.shard == ShardId(shard))
@@ -39,7 +39,7 @@ impl Cluster {
         leaders.max().map(|(_, node)| node)
     }
 
-    /// The stores that hold a shard, by its leader's word.
+    /// The stores that hold a shard, according to its leader.
     pub(crate) fn holders(&self, shard: u64) -> Vec<StoreId> {
         let descriptor = self
             .leader_of(shard)
@@ -49,8 +49,8 @@ impl Cluster {
         members.iter().map(|(_, store)| *store).collect()
     }
 
-    /// Whether a shard is held by these nodes alone, all of them voters with the leader's state, and nothing is under
-    /// way.
+    /// Whether exactly these nodes hold a shard, all with the leader's configuration and applied index, and no change
+    /// is in progress.
     pub(crate) fn is_held_by(&self, shard: u64, nodes: &[usize]) -> bool {
         let Some(leader) = self.leader_of(shard).and_then(|node| self.replica(node, shard)) else {
             return false;
@@ -66,19 +66,19 @@ impl Cluster {
             })
     }
 
-    /// The nodes whose stores are of the cluster.
+    /// The nodes whose stores are members of the cluster.
     pub(crate) fn members(&self) -> Vec<usize> {
         let nodes = 0..self.nodes.len();
         nodes.filter(|node| self.nodes[*node].is_member()).collect()
     }
 
-    /// The stores of the cluster that are used so.
+    /// The stores in this service state.
     pub(crate) fn stores(&self, service: Service) -> Vec<StoreId> {
         let nodes = self.nodes.iter().filter(|node| node.service == Some(service));
         nodes.map(|node| node.identity.store).collect()
     }
 
-    /// How every replica stands, in words.
+    /// A summary of every replica's status, for failure messages.
     pub(crate) fn standing(&self) -> String {
         let mut text = Vec::new();
         for (at, node) in self.nodes.iter().enumerate() {

@@ -1,8 +1,9 @@
-//! One worker of a process: its store, its Raft log and its clients' sessions, driven turn by turn exactly as the server does it.
+//! One worker of a simulated process: its store, its Raft log and its client sessions, driven as the server's reactor
+//! drives them.
 //!
-//! A turn takes the inputs that have come in, then advances, sends, applies and answers until nothing is left
-//! to do. Log batches go through the server's queue: small ones are written at once, a large one in steps between syncs.
-//! The syncs of the log and of the engine complete later.
+//! A turn (one iteration of the event loop) takes the pending inputs, then advances Raft, sends, applies and replies
+//! until nothing is left to do. Log batches go through the server's queue: small ones are written at once, a large one
+//! in steps between syncs. Syncs of the log and the engine complete in later events.
 
 use std::collections::VecDeque;
 
@@ -26,12 +27,13 @@ use super::turn::{Connection, Stop, Turn};
 use crate::counts::Coverage;
 use crate::violation::Violation;
 
-/// Rounds of one turn after which the store is taken to go round in circles.
+/// Iterations within one turn after which the store counts as stuck in a loop.
 pub(super) const ROUNDS_MAX: usize = 1000;
-/// Steps of log housekeeping in a row, at most: these logs have a few dozen segments.
+/// The limit for consecutive steps of log housekeeping. Simulated logs only have a few dozen segments.
 const MAINTAIN_STEPS: usize = 3_000;
 
-/// Some reads are deferred once, as if their answers were long. Scripted clients and operators have higher ids.
+/// Picks reads that are deferred once, as if their answers were too long. Scripted clients and operators have higher
+/// ids and are exempt.
 fn has_no_room(id: RequestId) -> bool {
     id.0 < 1 << 61
         && id
@@ -43,7 +45,7 @@ pub(crate) struct Worker {
     pub(crate) store: Store,
     log: RaftLog<PrefixedDisk<SimDisk>>,
     queue: LogQueue,
-    /// What the sync under way will report.
+    /// What the sync in progress will make durable.
     syncing: Option<Vec<Durable>>,
     /// Steps of a large batch to be written after that sync. The number grows, so that a large batch on small segments
     /// does not take hundreds of syncs.
@@ -54,11 +56,11 @@ pub(crate) struct Worker {
     pub(super) mail: VecDeque<WorkerMessage>,
     pub(super) sessions: Sessions,
     pub(super) deadlines: Deadlines,
-    /// Counted since the last turn.
+    /// Coverage counts since the last turn.
     coverage: Coverage,
     pub(super) rounds: Rounds,
     pub(super) jobs: Jobs,
-    /// Its thread does not run before this monotonic time.
+    /// The worker is descheduled until this monotonic time.
     pub(super) rests_until_us: u64,
 }
 
@@ -148,7 +150,7 @@ impl Worker {
     }
 
     fn run_store(&mut self, sessions: &mut Sessions, times: Times, turn: &mut Turn) -> Result<(), Stop> {
-        // K4: before the requests of clients.
+        // Messages from other workers come before client requests (K4).
         while let Some(message) = self.mail.pop_front() {
             self.store.receive(times, message)?;
         }
@@ -186,7 +188,8 @@ impl Worker {
             self.store.job_ended(times, done)?;
         }
         for _ in 0..ROUNDS_MAX {
-            // Like the server, only if the store asks for it. So work that it does not announce is left until a tick.
+            // Like the server, advance only if the store reports work. Work that it fails to report is then delayed
+            // until a tick.
             if self.store.has_work() {
                 self.advance_and_apply(times, turn)?;
             }
@@ -211,14 +214,14 @@ impl Worker {
         })
     }
 
-    /// Brings the store's answers to those who have asked. Sessions then go on, and may get further answers at once.
+    /// Delivers the store's answers. Sessions then continue, and may get further answers at once.
     fn reply(&mut self, sessions: &mut Sessions, times: Times, turn: &mut Turn) -> Result<(), Stop> {
         for _ in 0..ROUNDS_MAX {
             let effects = self.store.effects();
             if effects.deferred.is_empty() && effects.replies.is_empty() {
                 return Ok(());
             }
-            // Before the replies, among which theirs may be.
+            // Deferred reads come first, because their replies may be among the ones below.
             for read in std::mem::take(&mut effects.deferred) {
                 sessions.defer(self, times, turn, read)?;
             }
@@ -263,7 +266,7 @@ impl Worker {
         let jobs = effects.jobs.drain(..);
         turn.jobs
             .extend(jobs.map(|job| (worker.number, self.jobs.begin(job))));
-        // Nodes find each other here whatever they are told.
+        // The simulated network does not use the stores' addresses.
         effects.stores = None;
         turn.make_durable
             .extend(effects.make_durable.take().map(|up_to| (worker.number, up_to)));
@@ -275,7 +278,7 @@ impl Worker {
                 turn.begin_sync.push(worker.number);
             }
         }
-        // A sync that begins in this turn covers all of the turn.
+        // A sync that begins in this turn covers all of the turn's writes.
         if let Some(syncing) = self
             .syncing
             .as_mut()
@@ -286,7 +289,7 @@ impl Worker {
         Ok(())
     }
 
-    /// The sync under way ends. Returns whether another one begins.
+    /// Completes the log sync in progress. Returns whether another one begins.
     pub(super) fn synced(&mut self) -> Result<bool, Stop> {
         let Some(durable) = self.syncing.take() else {
             return Ok(false);
@@ -306,7 +309,7 @@ impl Worker {
         Ok(self.syncing.is_some())
     }
 
-    /// Goes on with the large batch, if there is one.
+    /// Writes the next steps of the large batch, if there is one.
     fn write_steps(&mut self) -> Result<(), Stop> {
         for _ in 0..self.steps {
             if !self.queue.is_busy() || self.queue.step(&mut self.log)? {
@@ -318,7 +321,7 @@ impl Worker {
         Ok(())
     }
 
-    /// The engine's "make durable" ends.
+    /// Completes a request to make the engine durable.
     pub(super) fn made_durable(&mut self, up_to: BatchSeq) -> Result<(), Stop> {
         self.store.engine().durability().make_durable()?;
         self.inbox.push_back(Input::EngineDurable { up_to });
@@ -336,7 +339,7 @@ impl Worker {
     }
 }
 
-/// The store's own fast path. The worker only stands between to count, and to see that each write is answered.
+/// Forwards to the store's fast path, counts its uses, and tracks each write's deadline.
 impl FastPath for Worker {
     fn read(&mut self, times: Times, stream: u64, slot: u16, query: &Query) -> Option<Answer> {
         let answer = self.store.read(times, stream, slot, query)?;

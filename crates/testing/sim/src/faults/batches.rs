@@ -1,4 +1,5 @@
-//! Faults that wait for a step of a transaction over shards, and strike a node that takes part in it.
+//! Faults that wait for a certain step of a cross-shard batch (two-phase commit), and then hit a node that takes part
+//! in it.
 
 use quorate_proto::PeerMessage;
 use quorate_raft::Entry;
@@ -30,7 +31,7 @@ const AIMS: [(BatchStep, When); 12] = [
     (BatchStep::ValidateRead, When::Sent),
 ];
 
-/// A fault that waits.
+/// A fault that waits for its step.
 #[derive(Debug)]
 pub(super) struct Ambush {
     aim: (BatchStep, When),
@@ -45,7 +46,7 @@ impl Ambush {
         }
     }
 
-    /// Plans the strike if a node's turn has the step. Returns whether it has.
+    /// Schedules the fault if a node's turn contains the awaited step. Returns whether it does.
     pub(super) fn springs(&mut self, cluster: &mut Cluster, node: usize, turn: &Turn) -> bool {
         let Some((node, shard)) = self.victim(node, turn) else {
             return false;

@@ -1,4 +1,5 @@
-//! Damage at rest: while a machine is down, bits of synced log records flip, or its log or its engine is lost (P3, X-10).
+//! Injects damage at rest: while a machine is down, bits of synced log records flip, or its log or its engine is lost
+//! (P3, X-10).
 
 use quorate_raft::Index;
 use quorate_storage::disk::SimDisk;
@@ -15,7 +16,7 @@ const FLIPS_MAX: u64 = 4;
 const RESTARTS_MAX: u64 = 3;
 
 impl Faults {
-    /// Any kind of damage strikes, and the node then restarts a few times while it is repaired.
+    /// Injects a random kind of damage, and then restarts the node a few times during its repair.
     pub(super) fn damage_and_restart(&mut self, cluster: &mut Cluster, node: usize) {
         let loss = *self
             .rng
@@ -38,8 +39,7 @@ impl Faults {
         }
     }
 
-    /// The node goes down and finds its data damaged when it comes back. Returns whether it was done: damage strikes only
-    /// where the cluster promises to survive it.
+    /// Stops a node and damages its data. Returns false without damage if the cluster is not guaranteed to survive it.
     pub(crate) fn damage(&mut self, cluster: &mut Cluster, node: usize, loss: Loss) -> bool {
         if !is_survivable(cluster, node, loss) {
             return false;
@@ -67,9 +67,9 @@ impl Faults {
         true
     }
 
-    /// One bit of what the log's own records know to be synced. Damage to the newest record, which nothing
-    /// vouches for, cannot be told from a torn tail; headers name the store, and a log without them is refused.
-    /// Returns whether there was such a bit.
+    /// Flips a bit in a part of the log that later records mark as synced. Returns whether there is such a part. The
+    /// newest record is spared, because damage there looks like a torn write. So are the headers, without which the log
+    /// is refused.
     fn flip_synced_bit(&mut self, cluster: &mut Cluster, node: usize) -> bool {
         let disks = &mut cluster.nodes[node].disks;
         let segments: Vec<_> = disks
@@ -93,7 +93,7 @@ impl Faults {
     }
 }
 
-/// Whether damage to this node leaves a majority of each shard sound, and the node with its log or its engine.
+/// Whether this damage leaves every shard a healthy majority, and the node either its log or its engine.
 fn is_survivable(cluster: &Cluster, node: usize, loss: Loss) -> bool {
     let is_damaged = |node: usize| cluster.damaged_replica(node).is_some();
     let state = &cluster.nodes[node];
@@ -114,7 +114,7 @@ fn is_survivable(cluster: &Cluster, node: usize, loss: Loss) -> bool {
             !holds(&node) || 2 * sound > others().count() + 1
         });
     }
-    // Any two nodes may come to share a shard. And a new shard may not have reached all of its stores yet.
+    // With moves, any two nodes may come to share a shard, and a new shard may not have reached all its stores yet.
     let others = || super::others(cluster, node);
     let has_two_more = |own: &ReplicaStatus| {
         let replicas = others().flat_map(|other| cluster.nodes[other].latest_status());
@@ -129,7 +129,7 @@ fn is_survivable(cluster: &Cluster, node: usize, loss: Loss) -> bool {
     has_three && !others().any(is_damaged) && state.latest_status().iter().all(has_two_more)
 }
 
-/// Counts a damage, and the histories of the replicas that it hits.
+/// Counts the damage, and whether the replicas that it hits were split or moved before.
 fn count(cluster: &mut Cluster, node: usize, loss: Loss) {
     let (state, first_shards) = (&cluster.nodes[node], u64::from(cluster.sim.plan.shards));
     let counts = &mut cluster.sim.counts.damage;

@@ -1,12 +1,13 @@
-//! Faults: what strikes, which node, and for how long.
+//! Fault injection for the safety phase, like Jepsen's nemesis. `plan::Schedule` decides when which kind of fault
+//! comes. This module picks its target and duration, and carries it out.
 //!
 //! | file | subject |
 //! | --- | --- |
-//! | `triggers` | faults that wait until the cluster stands in a certain way |
-//! | `batches` | faults that wait for a step of a transaction over shards |
-//! | `steps` | faults of several steps |
-//! | `damage` | bits of synced log records flip; a log or an engine is lost |
-//! | `shards`, `placement` | no faults: shards change their stores and are split, groups and stores come and go |
+//! | `triggers` | faults that wait for a certain state of the cluster |
+//! | `batches` | faults that wait for a step of a cross-shard batch |
+//! | `steps` | faults with several steps |
+//! | `damage` | flipped bits in the log, and lost logs or engines |
+//! | `shards`, `placement` | administrative operations that are scheduled like faults: moves, splits, groups and stores |
 
 mod batches;
 mod damage;
@@ -31,18 +32,18 @@ use triggers::Triggers;
 const DAY_MS: u64 = 24 * 3_600_000;
 
 pub(crate) struct Faults {
-    /// What the fault that strikes draws from.
+    /// The random stream of the fault that is being injected.
     pub(crate) rng: Rng,
     schedule: Schedule,
     triggers: Triggers,
     ambushes: Vec<Ambush>,
-    /// The numbers of the faults that struck.
+    /// The sequence numbers of the faults injected so far.
     struck: Vec<u64>,
     clients: usize,
     keys: usize,
     /// The slots of the clients' keys.
     slots: Vec<Option<u16>>,
-    /// The keys that stand for groups.
+    /// The indexes of the workload's keys that are key groups.
     groups: Vec<usize>,
 }
 
@@ -61,7 +62,7 @@ impl Faults {
         }
     }
 
-    /// A node had a turn, and no other has heard of it; `num`: the newest config.
+    /// Fires the triggers for a node's turn, before its messages are sent. `num` is the number of the newest config.
     pub(crate) fn turned(&mut self, cluster: &mut Cluster, node: usize, turn: &Turn, num: u64) {
         if !cluster.sim.is_healing {
             self.ambushes
@@ -71,7 +72,7 @@ impl Faults {
         }
     }
 
-    /// A piece of a snapshot arrives at a node.
+    /// Called when a snapshot chunk arrives at a node. Kills the process if a trigger waits for this chunk.
     pub(crate) fn piece_arrives(&mut self, cluster: &mut Cluster, node: usize) {
         if !cluster.sim.is_healing
             && let Some((how, back_us)) = self.triggers.piece_arrives()
@@ -81,12 +82,11 @@ impl Faults {
         }
     }
 
-    /// The numbers of the faults that struck.
     pub(crate) fn struck(&self) -> &[u64] {
         &self.struck
     }
 
-    /// Plans the next fault of the schedule.
+    /// Schedules the next fault.
     pub(crate) fn plan_next(&mut self, cluster: &mut Cluster) {
         if let Some(strike) = self.schedule.next(&cluster.sim.plan) {
             if !strike.is_skipped {
@@ -99,8 +99,8 @@ impl Faults {
         }
     }
 
-    /// A fault strikes at a time that the clients do not know: they are busy about then and until another node may lead, so
-    /// that their requests meet what it does. Half of those requests are about one key.
+    /// Schedules bursts of client requests from just before a fault until a new leader may be elected, so that requests
+    /// are in flight when it matters. Half of the requests use one hot key.
     fn plan_bursts(&self, cluster: &mut Cluster, strike_us: u64, mut rng: Rng) {
         let sim = &mut cluster.sim;
         let timeout_us = sim.plan.store.election_timeout_us();
@@ -117,7 +117,7 @@ impl Faults {
         }
     }
 
-    /// A fault strikes or goes on.
+    /// Handles a fault event.
     pub(crate) fn go_on(
         &mut self,
         cluster: &mut Cluster,
@@ -143,7 +143,7 @@ impl Faults {
         }
     }
 
-    /// A fault of the schedule strikes, and the next one is planned.
+    /// Injects a scheduled fault, and schedules the next one.
     fn strike(
         &mut self,
         cluster: &mut Cluster,
@@ -174,7 +174,7 @@ impl Faults {
         self.plan_next(cluster);
     }
 
-    /// Which node a fault strikes: a leader half of the time, since most that can go wrong goes wrong there.
+    /// Picks a fault's target. It is a leader half of the time, because most bugs show there.
     fn victim(&mut self, cluster: &Cluster, node: usize) -> usize {
         let shard = self.any_shard(cluster);
         let leads = self.rng.one_in(2);
@@ -189,7 +189,7 @@ impl Faults {
         self.rng.below(cluster.nodes.len() as u64) as usize
     }
 
-    /// A fault strikes, on `node` where it concerns one.
+    /// Injects a fault, on `node` if the fault has a target.
     fn inflict(&mut self, cluster: &mut Cluster, fault: Fault, node: usize) {
         let now_us = cluster.sim.now_us;
         match fault {
@@ -289,10 +289,10 @@ impl Faults {
                 let by_ms = self.forward_or_back(by_ms);
                 cluster.nodes[node].clock.jump(by_ms);
             }
-            // Operators ask for these.
+            // These are administrative operations, which `strike` handles.
             Fault::Members | Fault::Split | Fault::Place | Fault::Drain | Fault::Birth | Fault::MidChange => {
             }
-            // These last all through the phase.
+            // These are properties of the whole safety phase.
             Fault::Loss
             | Fault::Repetition
             | Fault::Delay
@@ -305,7 +305,7 @@ impl Faults {
         }
     }
 
-    /// How long a fault lasts.
+    /// Draws the duration of a fault.
     fn lasts_us(&mut self, cluster: &Cluster) -> u64 {
         let most = longest_us(cluster);
         self.rng.range_log(most / 80, most)
@@ -318,7 +318,7 @@ impl Faults {
 
 /// Machines, their disks and clocks.
 impl Faults {
-    /// Power loss; a machine without a process loses what its disks had not written as well.
+    /// Cuts a machine's power. Unsynced writes are lost even if no process is running.
     pub(crate) fn power_loss(&mut self, cluster: &mut Cluster, node: usize) {
         if cluster.nodes[node].is_up() {
             cluster.die(node, Death::PowerLoss, "loses power");
@@ -335,7 +335,7 @@ impl Faults {
 
     fn fill_disk(&mut self, cluster: &mut Cluster, node: usize) {
         let for_us = self.lasts_us(cluster);
-        // Below the mark at which the store notices in time (H1), or none at all, which it may not survive.
+        // Leave either enough space for the store to notice in time (H1), or so little that it may have to stop.
         let low = cluster.sim.plan.store.low_space_bytes;
         let left = if self.rng.one_in(2) {
             self.rng.range(low / 2, low)
@@ -378,7 +378,7 @@ impl Faults {
         }
     }
 
-    /// A clock leaves the stated bound, for a while.
+    /// Makes a clock violate the drift bound for a while.
     fn spoil_clock(&mut self, cluster: &mut Cluster, node: usize) {
         let clock = &mut cluster.nodes[node].clock;
         if self.rng.one_in(3) {
@@ -393,7 +393,7 @@ impl Faults {
         cluster.nodes[node].plan_tick(&mut cluster.sim, 0);
     }
 
-    /// A clock gets another rate within the stated bound.
+    /// Gives a clock a new rate within the drift bound.
     fn drift(&mut self, cluster: &mut Cluster, node: usize) {
         let state = &mut cluster.nodes[node];
         state.clock.drift(cluster.sim.now_us, &mut self.rng);
@@ -403,7 +403,7 @@ impl Faults {
 
 /// The network.
 impl Faults {
-    /// The links between two random halves, in both directions.
+    /// The links across a random partition into two sides, in both directions.
     fn division(&mut self, cluster: &Cluster) -> Vec<(usize, usize)> {
         let count = cluster.nodes.len();
         let side = self.rng.range(1, (1 << count) - 2);
@@ -412,13 +412,13 @@ impl Faults {
         pairs.filter(|(a, b)| is_left(*a) != is_left(*b)).collect()
     }
 
-    /// Stops directions for a while. Connections that nothing gets through break, if it lasts.
+    /// Blocks directed links for a random time. Each link's connection also breaks, with probability one half.
     fn block(&mut self, cluster: &mut Cluster, pairs: Vec<(usize, usize)>) {
         let for_us = self.lasts_us(cluster);
         self.block_for(cluster, pairs, for_us);
     }
 
-    /// The same for so long.
+    /// Like `block`, for a given time.
     fn block_for(&mut self, cluster: &mut Cluster, pairs: Vec<(usize, usize)>, for_us: u64) {
         let Cluster { sim, network, .. } = cluster;
         for (from, to) in &pairs {
@@ -441,7 +441,7 @@ fn others(cluster: &Cluster, node: usize) -> impl Iterator<Item = usize> + use<>
     (0..cluster.nodes.len()).filter(move |other| *other != node)
 }
 
-/// Links that are blocked and open in turn; `was_blocked` until now.
+/// Toggles flapping links between blocked and open, and schedules the next toggle.
 fn flap(cluster: &mut Cluster, pairs: Vec<(usize, usize)>, was_blocked: bool, period_us: u64, until_us: u64) {
     for (from, to) in &pairs {
         if was_blocked {

@@ -1,5 +1,6 @@
-//! An operator who has groups join and leave, shards move, stores drained and removed, and machines come, whatever else happens:
-//! by what the config says, which may be old, and sometimes what cannot be.
+//! Random placement operations during faults: groups join and leave, shards move, and stores join, drain and are
+//! removed. Commands are based on a config that may be stale by the time they arrive, and some are deliberately
+//! invalid.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,12 +13,12 @@ use crate::operators::Operators;
 
 /// Stores of a group that joins, at most.
 const GROUP_MAX: usize = 4;
-/// A group and a store that never are.
+/// Ids of a group and a store that never exist.
 const NO_GROUP: GroupId = GroupId(99_999);
 const NO_STORE: StoreId = StoreId(99_999);
 
 impl Faults {
-    /// Groups join, leave, get other stores or shards.
+    /// Sends a random placement command.
     pub(super) fn place(&mut self, cluster: &mut Cluster, operators: &mut Operators, config: &Config) {
         let placement = &mut operators.placement;
         if self.rng.one_in(8) {
@@ -48,7 +49,7 @@ impl Faults {
                 remove: BTreeSet::new(),
             },
             9 => PlacementCommand::Rebalance,
-            // Refused, unless it has left its group meanwhile.
+            // The controller refuses this, unless the stores have left their groups in the meantime.
             10 => PlacementCommand::Join(BTreeMap::from([(GroupId(10), placed)])),
             _ => PlacementCommand::Move {
                 shard: self.placed_shard(config)?,
@@ -57,7 +58,7 @@ impl Faults {
         })
     }
 
-    /// One group or two of stores that are in none; under an id that was used before, or a fresh one.
+    /// A `Join` of one or two groups of ungrouped stores. A group's id may have been used before.
     fn joins(&mut self, config: &Config, mut free: Vec<StoreId>) -> PlacementCommand {
         let mut joins = BTreeMap::new();
         for _ in 0..self.rng.range(1, 2) {
@@ -79,7 +80,7 @@ impl Faults {
         PlacementCommand::Join(joins)
     }
 
-    /// A group parts with some of its stores, so that they may join as another.
+    /// Removes some stores from a group, so that they can join as another group.
     fn parts_with(&mut self, config: &Config) -> Option<PlacementCommand> {
         let large: Vec<GroupId> = config
             .groups
@@ -104,7 +105,7 @@ impl Faults {
         })
     }
 
-    /// What cannot be, whatever else happens meanwhile.
+    /// A command that is invalid in every config.
     fn nonsense(&mut self, config: &Config) -> PlacementCommand {
         let groups: Vec<GroupId> = config.groups.keys().copied().collect();
         let group = *self.rng.pick(&groups);
@@ -130,12 +131,12 @@ impl Faults {
         config.shards.keys().nth(nth as usize).copied()
     }
 
-    /// A store is drained, undrained, or removed.
+    /// Drains, undrains or removes a random store.
     pub(super) fn drain(&mut self, cluster: &mut Cluster, operators: &mut Operators) {
         let placement = &mut operators.placement;
         let (draining, active) = (cluster.stores(Service::Draining), cluster.stores(Service::Active));
         let drains = draining.is_empty() || self.rng.one_in(3);
-        // Rarely so many that one has to stay.
+        // Occasionally drain so many stores that one has to keep its replicas.
         let enough = if self.rng.one_in(8) { 1 } else { 3 };
         if drains && active.len() > enough {
             let store = *self.rng.pick(&active);
@@ -154,7 +155,7 @@ impl Faults {
         }
     }
 
-    /// The next machine that is no store asks to be one.
+    /// Makes the next spare machine ask to join as a store.
     pub(super) fn bring_machine(&mut self, cluster: &mut Cluster, operators: &mut Operators) {
         let placement = &mut operators.placement;
         if let Some(node) = placement.next_birth(cluster) {

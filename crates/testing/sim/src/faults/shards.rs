@@ -1,4 +1,4 @@
-//! An operator who has other stores hold a shard, or has it split, whatever else happens.
+//! Random membership changes and splits of shards during faults.
 
 use std::ops::Range;
 
@@ -11,32 +11,32 @@ use crate::operators::Operators;
 use crate::oracle::Ranges;
 use crate::plan::Fault;
 
-/// With more shards, none is split any more.
+/// No more splits are requested above this number of shards.
 const SHARDS_MAX: usize = 16;
-/// Requests that come with a split.
+/// The number of client requests in the burst that accompanies a split.
 const RUSH: usize = 48;
 
 impl Faults {
-    /// Any change of the stores that hold a shard, sent through any node: some come, some go, or both.
+    /// Sends a random membership change, abort or leadership transfer through a random node.
     pub(super) fn change_members(&mut self, cluster: &mut Cluster, operators: &mut Operators) {
         let shard = self.any_shard(cluster);
         let node = self.any_node(cluster);
         let held = cluster.holders(shard);
         let (mut add, mut remove) = (Vec::new(), Vec::new());
-        // Rarely all at once.
+        // Each store changes with probability `1 / part`, so rarely do all change at once.
         let part = *self.rng.pick(&[2, 3, 3, 4, 6]);
         for member in cluster.members() {
             let store = cluster.nodes[member].identity.store;
             let is_held = held.contains(&store);
-            // A node that a client asks has the controller say first that the stores are in use (QUORATE REPLICA). From here on
-            // one may be drained, and asked to be removed, while the change is under way.
+            // Only active stores are added, as `QUORATE REPLICA` checks with the controller first. A store may still be
+            // drained or removed while the change is in progress.
             let may_be = is_held || cluster.nodes[member].service == Some(Service::Active);
             if may_be && self.rng.one_in(part) {
                 if is_held { &mut remove } else { &mut add }.push(store);
             }
         }
         if cluster.sim.plan.uses(Fault::Damage) {
-            // The number of replicas stays, since a damaged one of two would be no minority.
+            // Keep the number of replicas, because one damaged replica out of two is not a minority.
             let stores = cluster.stores(Service::Active).into_iter();
             let free: Vec<StoreId> = stores.filter(|store| !held.contains(store)).collect();
             let count = add.len().min(remove.len());
@@ -56,10 +56,10 @@ impl Faults {
         operators.shards.ask(cluster, node, shard, change);
     }
 
-    /// All clients ask for keys of the slots that a split gives away, so that writes come behind it in the log.
+    /// Sends a burst of requests to the slots that a split gives away, so that writes follow the split in the log.
     fn rush(&mut self, cluster: &mut Cluster, given: Range<u16>) {
         let is_given = |key: &usize| self.slots[*key].is_some_and(|slot| given.contains(&slot));
-        // A group goes first: few splits give one away, and few of its requests are watched transactions.
+        // Prefer a key group: few splits move one, and few of its requests are transactions with WATCH.
         let keys: Vec<usize> = match self.groups.iter().copied().find(is_given) {
             Some(group) => vec![group],
             None => (0..self.keys).filter(is_given).collect(),
@@ -78,7 +78,7 @@ impl Faults {
         }
     }
 
-    /// A split of any shard at any slot, sent through any node; now and then one that cannot be made.
+    /// Requests a split of a random shard through a random node. Some of the requests are invalid.
     pub(super) fn split(&mut self, cluster: &mut Cluster, operators: &mut Operators, ranges: &Ranges) {
         let nth = self.rng.range(1, cluster.shards().len() as u64 - 1);
         let shard = cluster.shards()[nth as usize];
@@ -100,7 +100,7 @@ impl Faults {
         }
         let Range { start, end } = ranges.of(shard).slots();
         let any = self.rng.range(u64::from(start), u64::from(end)) as u16;
-        // Often beside a key.
+        // Prefer to split next to a key that is in use.
         let keys = self.slots.iter().flatten().copied();
         let keys: Vec<u16> = keys.filter(|slot| (start..end).contains(slot)).collect();
         let slot = if keys.is_empty() || self.rng.one_in(4) {
@@ -109,7 +109,7 @@ impl Faults {
             self.rng.pick(&keys) + self.rng.below(2) as u16
         };
         let replicas = cluster.holders(shard).len() as u64 + u64::from(self.rng.one_in(20));
-        // Half of the time the leader asks for ids, or chooses the slot as well.
+        // Half of the time, the leader must allocate the ids, and perhaps choose the slot too.
         let split = match self.rng.below(4) {
             0 => Manage::Split {
                 slot: Some(slot),
@@ -126,7 +126,7 @@ impl Faults {
         if cluster.sim.plan.uses(Fault::PowerLoss) && self.rng.one_in(2) {
             self.triggers.await_new_log(&mut self.rng);
         }
-        // A leader whose own disk takes long applies the split last: the others may have gone far by then (L3, R2).
+        // A leader with a stalled disk applies the split last, when the new shard may be far ahead elsewhere (L3, R2).
         if let Some(leader) = cluster.leader_of(shard).filter(|_| self.rng.one_in(2)) {
             let timeout_us = cluster.sim.plan.store.election_timeout_us();
             let until_us = cluster.sim.now_us + self.rng.range(timeout_us / 2, timeout_us * 4);

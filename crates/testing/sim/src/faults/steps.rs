@@ -1,4 +1,4 @@
-//! Faults of several steps.
+//! Faults with several steps, such as deposing a leader, or restarting the nodes that bridge a partial partition.
 
 use quorate_proto::{LockSlots, Manage};
 use quorate_storage::StoreId;
@@ -16,7 +16,7 @@ pub(super) fn plan(cluster: &mut Cluster, after_us: u64, step: Step, rng: Rng) {
 }
 
 impl Faults {
-    /// Takes steps that are due now, and plans the others.
+    /// Takes the steps that are due now, and schedules the others.
     pub(super) fn take_steps(&mut self, cluster: &mut Cluster, due: Vec<Due>) {
         for (after_us, step, rng) in due {
             match after_us {
@@ -26,7 +26,7 @@ impl Faults {
         }
     }
 
-    /// The next step of something that was begun. What it does draws from its own.
+    /// Takes one step of a fault, with that fault's own random stream.
     pub(super) fn take_step(&mut self, cluster: &mut Cluster, step: Step, rng: Rng) {
         let timeout_us = cluster.sim.plan.store.election_timeout_us();
         let others_rng = std::mem::replace(&mut self.rng, rng);
@@ -73,8 +73,8 @@ impl Faults {
         self.rng = others_rng;
     }
 
-    /// A leader ends, or is cut off, or hears late and is heard no more: what it had asked before is answered when another one
-    /// leads already.
+    /// Kills a leader, partitions it, or delays its incoming messages and then blocks its outgoing ones. In the last
+    /// case, responses reach it after another leader was elected.
     fn depose(&mut self, cluster: &mut Cluster, node: usize) {
         let timeout_us = cluster.sim.plan.store.election_timeout_us();
         match self.rng.below(8) {
@@ -144,8 +144,8 @@ impl Faults {
         self.block_for(cluster, pairs.collect(), lasts_us);
     }
 
-    /// The link between a shard's leader and another node is cut. Once that one misses the leader, nodes between
-    /// them restart, and the leader may go.
+    /// Cuts the link between a shard's leader and one other node. Once that node misses the leader, the nodes that
+    /// reach both are restarted, and the leader may be killed.
     pub(super) fn begin_bridge(&mut self, cluster: &mut Cluster) {
         let timeout_us = cluster.sim.plan.store.election_timeout_us();
         let shard = self.rng.below(u64::from(cluster.sim.plan.shards) + 1);
@@ -160,7 +160,7 @@ impl Faults {
         }
     }
 
-    /// A node that hears both a shard's leader and one that does not restarts at once.
+    /// Quickly restarts a node that reaches both the shard's leader and `far`.
     fn restart_between(&mut self, cluster: &mut Cluster, shard: u64, far: usize) {
         let timeout_us = cluster.sim.plan.store.election_timeout_us();
         let leader = cluster.leader_of(shard);

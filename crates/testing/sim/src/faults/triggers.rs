@@ -1,4 +1,5 @@
-//! Faults that wait until the cluster stands in a certain way.
+//! Faults that wait for a certain state of the cluster. They hit short windows that faults at random times would rarely
+//! find.
 
 use quorate_raft::{Role, Term};
 use quorate_storage::log::LogOp;
@@ -7,43 +8,44 @@ use quorate_store::rsm::CONTROLLER;
 use crate::cluster::{Cluster, Death, Step, Turn};
 use crate::rng::Rng;
 
-/// A step that is due after so much time, or at once, with draws of its own.
+/// A fault step with its delay (`None` for at once) and its own random stream.
 pub(super) type Due = (Option<u64>, Step, Rng);
 
-/// What is waited for. Each has draws of its own, so that leaving out one moves no other one.
+/// The armed triggers. Each has its own random stream, so that the shrinker can remove one without changing the others.
 #[derive(Debug, Default)]
 pub(super) struct Triggers {
     leaders: Vec<NewLeader>,
-    /// The process that takes this many more pieces of snapshots dies.
+    /// The process that receives a snapshot chunk dies when this countdown reaches zero.
     pieces: Option<(u64, Rng)>,
-    /// The next node on which a log begins anew loses power.
+    /// The next node that resets a shard's log loses power.
     new_log: Option<Rng>,
     /// The next node on which a log batch overtakes a large one loses power.
     overtaking: Option<Rng>,
     changes: Vec<Change>,
 }
 
-/// Each new leader of a shard is struck.
+/// Hits each new leader of a shard.
 #[derive(Debug)]
 struct NewLeader {
     shard: u64,
-    /// The newest term whose leader was struck.
+    /// The highest term whose leader was hit.
     struck: Term,
     until_us: u64,
     rng: Rng,
 }
 
-/// A node is struck soon after a change of the placement, or of a shard's members, has begun.
+/// Hits a node soon after a placement or membership change has begun.
 #[derive(Debug)]
 struct Change {
-    /// The config that there was.
+    /// The number of the newest config when the trigger was armed.
     num: u64,
     until_us: u64,
     rng: Rng,
 }
 
 impl Triggers {
-    /// For a while, each leader of a shard is struck soon after its election. Returns what is due now.
+    /// Arms a trigger that, for a while, hits each leader of a shard soon after its election. Returns the steps that
+    /// are due now.
     pub(super) fn await_leaders(&mut self, cluster: &Cluster, rng: &mut Rng) -> Vec<Due> {
         let timeout_us = cluster.sim.plan.store.election_timeout_us();
         let shard = rng.below(u64::from(cluster.sim.plan.shards) + 1);
@@ -57,24 +59,24 @@ impl Triggers {
         leader.map_or(Vec::new(), |node| self.leads(cluster, node))
     }
 
-    /// One of the next pieces of a snapshot kills the process that takes it.
+    /// Arms a trigger that kills the receiver of one of the next snapshot chunks.
     pub(super) fn await_snapshot(&mut self, rng: &mut Rng) {
         self.pieces = Some((rng.range_log(1, 30), rng.fork()));
     }
 
-    /// The next node on which a log begins anew, after a snapshot or a split, loses power about when that is synced. Its
-    /// engine must have the state at which the log begins by then (P4, P5).
+    /// Arms a power loss for the next node that resets a log after a snapshot or a split, at about the time of the
+    /// sync. By then its engine must durably hold the state at which the log begins (P4, P5).
     pub(super) fn await_new_log(&mut self, rng: &mut Rng) {
         self.new_log = Some(rng.fork());
     }
 
-    /// The next node on which a log batch overtakes a large one loses power before the large one is written. It must not have
-    /// acknowledged anything of that one.
+    /// Arms a power loss for the next node on which a log batch overtakes a large one, before the large one is written.
+    /// The node must not have acknowledged any of the large batch.
     pub(super) fn await_overtaking(&mut self, rng: &mut Rng) {
         self.overtaking = Some(rng.fork());
     }
 
-    /// Waits for a change of the placement or of a shard's members; `num`: the newest config.
+    /// Arms a trigger for the next placement or membership change. `num` is the number of the newest config.
     pub(super) fn await_change(&mut self, cluster: &Cluster, num: u64, rng: &mut Rng) {
         let timeout_us = cluster.sim.plan.store.election_timeout_us();
         self.changes.push(Change {
@@ -84,7 +86,8 @@ impl Triggers {
         });
     }
 
-    /// A node had a turn, and no other has heard of it; `num`: the newest config. Returns what is due.
+    /// Checks the triggers against a node's turn, and returns the steps that are due. `num` is the number of the newest
+    /// config.
     pub(super) fn turned(&mut self, cluster: &Cluster, node: usize, turn: &Turn, num: u64) -> Vec<Due> {
         let mut due = self.leads(cluster, node);
         due.append(&mut self.changes(cluster, node, num));
@@ -103,7 +106,7 @@ impl Triggers {
         due
     }
 
-    /// Whether a node has been elected where that is waited for.
+    /// The steps that are due because this node became the leader of a watched shard.
     fn leads(&mut self, cluster: &Cluster, node: usize) -> Vec<Due> {
         let (now_us, timeout_us) = (cluster.sim.now_us, cluster.sim.plan.store.election_timeout_us());
         self.leaders.retain(|leader| now_us < leader.until_us);
@@ -118,7 +121,7 @@ impl Triggers {
             leader.struck = replica.term;
             let mut rng = leader.rng.fork();
             due.push(if rng.one_in(3) {
-                // At once: no other node hears of its first entry.
+                // Partition it at once, so that no other node receives its first entry.
                 (None, Step::CutOff { node }, rng)
             } else {
                 (Some(rng.range_log(100, timeout_us)), Step::Depose { node }, rng)
@@ -127,7 +130,8 @@ impl Triggers {
         due
     }
 
-    /// Whether a change has begun: then a node of it, the leader of its shard or the controller's is struck.
+    /// The steps that are due because a change has begun. They hit this node, the shard's leader or the controller's
+    /// leader.
     fn changes(&mut self, cluster: &Cluster, node: usize, num: u64) -> Vec<Due> {
         let (now_us, timeout_us) = (cluster.sim.now_us, cluster.sim.plan.store.election_timeout_us());
         self.changes.retain(|change| now_us < change.until_us);
@@ -149,7 +153,7 @@ impl Triggers {
         self.changes.extract_if(.., is_due).filter_map(struck).collect()
     }
 
-    /// A piece of a snapshot arrives. Returns how its process dies of it, if so, and after how long the node starts again.
+    /// Counts a snapshot chunk. If its receiver is to die, returns how, and the delay until the restart.
     pub(super) fn piece_arrives(&mut self) -> Option<(Death, u64)> {
         let (left, rng) = self.pieces.as_mut()?;
         *left -= 1;

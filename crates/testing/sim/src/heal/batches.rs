@@ -1,10 +1,10 @@
-//! Transactions over shards have left nothing behind.
+//! Liveness check: cross-shard batches leave no locks, prepared state or commit decisions behind.
 
 use quorate_store::Store;
 
 use crate::cluster::Cluster;
 
-/// The first node that holds slots, or has a replica with a prepared batch.
+/// Describes the first node that has locked slots or a prepared batch.
 pub(super) fn held(cluster: &Cluster) -> Option<String> {
     first(cluster, "holds slots", |store| store.held_slots() > 0).or_else(|| {
         first(cluster, "has a prepared batch", |store| {
@@ -13,7 +13,7 @@ pub(super) fn held(cluster: &Cluster) -> Option<String> {
     })
 }
 
-/// The first node that has a replica with a decision.
+/// Describes the first node that still keeps a commit decision.
 pub(super) fn decided(cluster: &Cluster) -> Option<String> {
     first(cluster, "keeps a decision", |store| store.kept_decisions() > 0)
 }

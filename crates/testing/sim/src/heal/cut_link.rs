@@ -1,4 +1,5 @@
-//! One link stays cut when all other faults end. Then everything that the second phase demands must hold without that link.
+//! A partial partition that outlasts all other faults. With one link cut for good, the cluster must still pass every
+//! liveness check, by relaying through a third node.
 
 use quorate_proto::Service;
 
@@ -8,7 +9,7 @@ use crate::world::World;
 
 /// From the cut on, the cluster has this long to serve again. A silent connection is only given up after 3 s.
 const AFTER_CUT_US: u64 = 4_000_000;
-/// The same from the end of the other faults on, when nodes may still be down.
+/// The time allowed from the end of the other faults, when nodes may still be down.
 const AFTER_FAULTS_US: u64 = 2_500_000;
 /// Virtual microseconds within which one round of commands must have succeeded through a node.
 const SERVED_US: u64 = 10_000_000;
@@ -31,7 +32,7 @@ impl World {
         cluster.network.sever(&mut cluster.sim, a, b, how);
     }
 
-    /// Gives the cluster the time that it is allowed for getting around a cut link.
+    /// Lets the time pass that the cluster is allowed for routing around a cut link.
     pub(super) fn outlast_cut(&mut self) -> Result<(), Violation> {
         let Some(cut) = self.cluster.network.severed() else {
             return Ok(());
@@ -42,7 +43,7 @@ impl World {
                 && !self.operators.placement.is_removing(node.identity.store)
         };
         let has_third = (0..self.node_count()).any(|node| node != cut.from && node != cut.to && stays(node));
-        // Nothing is promised to two nodes that have only each other.
+        // Without a third node to relay through, nothing is guaranteed.
         if !has_third {
             self.cluster.network.mend();
             return Ok(());
@@ -53,7 +54,7 @@ impl World {
         self.run_until((cut.at_us + AFTER_CUT_US).max(self.now_us() + AFTER_FAULTS_US))
     }
 
-    /// While a link is cut, commands over several shards must succeed through every node.
+    /// Checks that cross-shard commands succeed through every node while a link is cut.
     pub(super) fn serve_across_cut(&mut self) -> Result<(), Violation> {
         if self.cluster.network.severed().is_none() || self.cluster.sim.plan.transactions.is_none() {
             return Ok(());

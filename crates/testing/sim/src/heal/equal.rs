@@ -1,4 +1,5 @@
-//! All replicas of a shard stand at one position with one content, and all stores know all shards.
+//! Liveness check: all replicas of a shard converge to the same applied index and content, and every store has routes
+//! to all shards.
 
 use quorate_raft::Role;
 use quorate_request::KeySpace;
@@ -9,7 +10,7 @@ use crate::cluster::{Cluster, node_of};
 use crate::oracle::{Oracles, coverage};
 use crate::violation::Violation;
 
-/// The first thing in which replicas or stores differ.
+/// Describes the first difference between replicas or stores, if any.
 pub(super) fn lacks(cluster: &mut Cluster, oracles: &mut Oracles) -> Result<Option<String>, Violation> {
     if let Some(shard) = cluster.shards().iter().find(|shard| !is_placed(cluster, **shard)) {
         return Ok(Some(format!("shard {shard} is not where its leader wants it")));
@@ -44,7 +45,7 @@ pub(super) fn lacks(cluster: &mut Cluster, oracles: &mut Oracles) -> Result<Opti
         if known.sum::<u64>() >= u64::from(SLOTS) {
             coverage::check(node, &routes)?;
         }
-        // One that lags behind hears of it.
+        // A store with outdated routes must eventually learn the new ones.
         let unsplittables = process.last().store.unsplittable_routes();
         let routes = routes
             .iter()
@@ -63,7 +64,7 @@ pub(super) fn lacks(cluster: &mut Cluster, oracles: &mut Oracles) -> Result<Opti
     Ok(None)
 }
 
-/// Whether a shard is where its leader wants it, and nowhere else.
+/// Whether a shard has one leader, and replicas on exactly the nodes in the leader's configuration.
 fn is_placed(cluster: &Cluster, shard: u64) -> bool {
     let nodes: Vec<usize> = cluster.holders(shard).into_iter().map(node_of).collect();
     let leads = |node: &&usize| {

@@ -1,4 +1,5 @@
-//! What has moved has left nothing behind: nodes hold nothing of what they do not hold a replica of. Nor has what was deleted.
+//! Liveness check: garbage collection finishes. No node keeps rows of a shard that has moved away, or of deleted
+//! collections and flushed databases.
 
 use std::collections::BTreeSet;
 
@@ -12,11 +13,11 @@ use quorate_store::rsm::CONTROLLER;
 use crate::cluster::{Cluster, Node, Process};
 use crate::violation::Violation;
 
-/// First bytes of what shards keep: rows of the controller, data, expiry index, sessions, answers, elements, marks of
-/// what is gone, the count of generations, a prepared batch, and the rows of the databases from 1 on.
+/// The kind bytes of rows that belong to shards: controller state, data, expiry index, sessions, answers, elements,
+/// garbage collection marks, the generation counter, a prepared batch, and databases other than 0.
 const KINDS: &[u8] = b"cdxsweghnpBDEGHX";
 
-/// The first key on a node that belongs to no replica there.
+/// Describes the first row that belongs to no replica on its node.
 pub(super) fn left_behind(cluster: &Cluster) -> Result<Option<String>, Violation> {
     for (at, node) in cluster.nodes.iter().enumerate() {
         let is_store = node.service.is_some() && node.told_removed == 0;
@@ -29,7 +30,7 @@ pub(super) fn left_behind(cluster: &Cluster) -> Result<Option<String>, Violation
     Ok(None)
 }
 
-/// The first leader that still has rows of a deleted collection or a flushed database.
+/// Describes the first leader that still has rows of a deleted collection or a flushed database.
 pub(super) fn unswept(cluster: &Cluster) -> Result<Option<String>, Violation> {
     for shard in cluster.shards() {
         let leader = cluster
@@ -59,7 +60,7 @@ fn left_on(node: &Node, process: &Process) -> Result<Option<String>, Violation> 
     for replica in &node.status {
         if let Some(of) = process.store_of(replica.shard).descriptor(replica.shard) {
             spaces.extend([of.space, of.sessions]);
-            // What clients have in the controller's shard may be in any slot.
+            // Client keys in the controller's shard may be in any slot.
             let span = match replica.shard {
                 CONTROLLER => Span::ALL_SLOTS,
                 _ => of.span.clone(),

@@ -1,5 +1,5 @@
-//! What the controller's leader knows is what is: of every shard what its leader says, of every split that it was made, of every
-//! store that it is up, and every config as it was when it was made.
+//! Liveness check: the controller's view matches the cluster. Its shard map agrees with every shard's leader, its
+//! config has every split, all stores are listed as up, and old configs are returned unchanged.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::cluster::Cluster;
 use crate::oracle::Oracles;
 use crate::violation::Violation;
 
-/// The first thing in which it is wrong.
+/// Describes the first error in the controller's view, if any.
 pub(super) fn lacks(cluster: &Cluster, oracles: &Oracles) -> Option<String> {
     let Some(leader) = cluster.controller_leader() else {
         return Some("nobody leads the controller".into());
@@ -46,7 +46,7 @@ pub(super) fn lacks(cluster: &Cluster, oracles: &Oracles) -> Option<String> {
     config_lacks(cluster, leader, ranges).or_else(|| stores_lack(cluster, leader))
 }
 
-/// Whether a shard is not as its leader says.
+/// Describes how a row of the shard map differs from the state of the shard's leader, if it does.
 fn shard_lacks(cluster: &Cluster, known: &ShardHeartbeat) -> Option<String> {
     let shard = known.shard;
     let truth = cluster.leader_of(shard.0).and_then(|node| {
@@ -67,7 +67,7 @@ fn shard_lacks(cluster: &Cluster, known: &ShardHeartbeat) -> Option<String> {
             "shard {shard} is {descriptor:?}, led by {store} in {term}, known: {known:?}"
         ));
     }
-    // Whether one is pending is what its leader believes, who may wait for a snapshot that was lost.
+    // The `pending` flag is not compared: a leader may still be waiting for a snapshot that was lost.
     let of = |role: MemberRole| -> Vec<ReplicaId> {
         let members = known.members.iter().filter(|member| member.role == role);
         members.map(|member| member.replica).collect()
@@ -81,7 +81,7 @@ fn shard_lacks(cluster: &Cluster, known: &ShardHeartbeat) -> Option<String> {
     (!is_known).then(|| format!("members of shard {shard}: {descriptor:?}, known: {known:?}"))
 }
 
-/// Whether a shard has other slots than the config gives it: every split is written down.
+/// Describes how the spans in the newest config differ from the real ones, if they do.
 fn config_lacks(cluster: &Cluster, leader: usize, ranges: Vec<(ShardId, Span)>) -> Option<String> {
     let Some(controller) = cluster.controller_on(leader) else {
         return Some("the config cannot be read".into());
@@ -106,7 +106,7 @@ fn stores_lack(cluster: &Cluster, leader: usize) -> Option<String> {
     Some(format!("stores that are not up: {:?}", rows.collect::<Vec<_>>()))
 }
 
-/// What the controller's leader says of every config is what was seen when it was made.
+/// Checks that the controller's leader returns every config as the oracle first saw it.
 pub(super) fn check_configs(cluster: &mut Cluster, oracles: &mut Oracles) -> Result<(), Violation> {
     let Some(leader) = cluster.controller_leader() else {
         return Ok(());

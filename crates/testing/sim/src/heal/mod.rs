@@ -1,19 +1,19 @@
-//! The second phase: no more faults, and then the cluster must recover within bounds of virtual time. A stuck cluster is a
-//! failure as well.
+//! The liveness phase. Fault injection stops, and each condition below must become true within a bounded virtual time.
+//! A stuck cluster fails the run.
 //!
-//! | what is awaited | file |
+//! | condition | file |
 //! | --- | --- |
-//! | transactions over shards end, and their keys can be read | `transactions` |
-//! | if one link stays cut: commands over shards succeed through every node, and all below holds too | `cut_link` |
+//! | cross-shard transactions end, and their keys can be read | `transactions` |
+//! | if one link stays cut: cross-shard commands succeed through every node, and all below holds too | `cut_link` |
 //! | every shard accepts a write through every node, and every request is answered | |
 //! | every damaged replica is rebuilt, or removed from its shard | |
-//! | shards are where the config wants them | `placed` |
-//! | waits are served, and messages reach every node | `queues/last` |
+//! | shards are where the config wants them | `placement` |
+//! | blocked clients are served, and messages reach every node | `queues/liveness` |
 //! | transactions end, all ordered keys can be read, and the safe point rises | `ordered` |
-//! | all replicas are equal | `equal` |
-//! | no slot is held, and no decision is kept | `batches` |
-//! | the controller knows the cluster as it is | `map` |
-//! | what has moved or was deleted has left nothing behind | `left` |
+//! | all replicas are equal | `convergence` |
+//! | no slot is locked, and no commit decision is kept | `batches` |
+//! | the controller's view matches the cluster | `shard_map` |
+//! | moved and deleted data is garbage collected | `leftovers` |
 
 mod batches;
 mod cut_link;
@@ -35,18 +35,19 @@ use crate::world::World;
 const PROGRESS_TIMEOUTS: u64 = 40;
 /// Ticks within which all replicas must be equal: a snapshot that lost a chunk is given up after 200.
 const EQUAL_TICKS: u64 = 600;
-/// Virtual microseconds within which a store has its answer from the controller: an attempt takes up to two seconds.
+/// Virtual microseconds within which the controller must answer a store. One attempt takes up to two seconds.
 const IDS_US: u64 = 10_000_000;
-/// Virtual microseconds within which the placement has come about: what failed before may rest and be avoided for so long.
+/// Virtual microseconds within which replicas must be placed. This allows for the scheduler's backoff after failed
+/// operations.
 const PLACED_US: u64 = END_US + 6 * REST_US;
-/// Virtual microseconds within which the clients with transactions have ended: they pause for seconds.
+/// Virtual microseconds within which transaction clients must finish. They may pause for seconds.
 const TRANSACTIONS_US: u64 = 60_000_000;
-/// Heartbeats within which the map is right: one that was lost takes two, and a store that was told of another leader begins
-/// again.
+/// Heartbeats within which the shard map must be correct. A lost heartbeat costs two, and a store starts over when it
+/// learns of a new leader.
 const MAP_HEARTBEATS: u64 = 10;
-/// Ticks within which all nodes have heard of a new cluster version: some ask for it, at growing intervals.
+/// Ticks within which all nodes must learn of a new cluster version. Some poll for it with backoff.
 const SWITCH_TICKS: u64 = 600;
-/// Ticks within which nothing is left behind: at each, a part of what one replica left is dropped.
+/// Ticks within which garbage must be collected. Each tick deletes part of one replica's leftovers.
 const ERASED_TICKS: u64 = 600;
 
 /// How long the cluster took to recover, in virtual microseconds.
@@ -54,14 +55,14 @@ const ERASED_TICKS: u64 = 600;
 pub struct Recovery {
     /// Until every shard had accepted a write through every node.
     pub progress_us: u64,
-    /// From then on, until the placement had come about.
+    /// The wait until the replicas were placed as configured.
     pub settled_us: u64,
-    /// From then on, until all replicas were equal.
+    /// From then on, until the replicas were equal and the remaining checks had passed.
     pub convergence_us: u64,
 }
 
 impl World {
-    /// Ends the phase with faults, and demands that the cluster recovers.
+    /// Ends the safety phase and runs the liveness phase.
     ///
     /// # Errors
     ///
@@ -76,7 +77,7 @@ impl World {
         let erased_us = ERASED_TICKS * tick_us + 4 * plan.disk.durable_us_max;
         let is_scheduled = plan.store.schedule.is_some();
 
-        // First, since they may flush what the others write.
+        // Transactions finish first, because their flushes could delete the other workloads' final writes.
         self.finish_transactions()?;
         self.serve_across_cut()?;
         let began_us = self.now_us();
@@ -153,7 +154,7 @@ impl World {
         })
     }
 
-    /// Lets time pass until nothing is lacking, and looks again every `look_us`.
+    /// Polls `lacks` every `look_us` until it returns `None`. Fails with `property` if that takes beyond `until_us`.
     pub(crate) fn wait(
         &mut self,
         property: &'static str,
@@ -248,7 +249,7 @@ impl World {
         })
     }
 
-    /// Lets the requests of the first phase end. One that was lost on the way has until its deadline.
+    /// Waits for the answers to the safety phase's requests. A request that the network lost has until its deadline.
     fn await_answers(&mut self) -> Result<(), Violation> {
         let plan = &self.cluster.sim.plan;
         let load_us = u64::from(plan.load.timeout_ms_max) * 1000;
@@ -266,8 +267,8 @@ impl World {
         })
     }
 
-    /// What the controller was asked and has not answered, and the stores that have not registered. A question that was lost
-    /// on the way is asked again.
+    /// Describes the unanswered requests to the controller and the unregistered stores, if any. Lost requests are
+    /// retried.
     fn unanswered(&self) -> Option<String> {
         let left = self.operators.under_way();
         let members = self.cluster.members().into_iter();

@@ -1,5 +1,6 @@
-//! The placement has come about: every shard is held by stores of its group alone, as many as there are to be and spread
-//! over its zones, nothing is on stores that are to be emptied or were removed, and those were told so.
+//! Liveness check: the schedulers reach the configured placement. Every shard has the right number of replicas, all on
+//! stores of its group and spread over zones. Draining and removed stores hold nothing, and removed stores know that
+//! they were removed.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,7 @@ use crate::oracle::Oracles;
 /// Replicas of the controller's shard.
 const CONTROLLER_REPLICAS: usize = 3;
 
-/// The first thing that is not as it is to be.
+/// Describes the first deviation from the configured placement, if any.
 pub(super) fn lacks(cluster: &Cluster, oracles: &Oracles) -> Option<String> {
     let mut nodes = cluster.nodes.iter();
     if let Some(untold) = nodes.find(|node| node.is_up() && node.service == Some(Service::Removed)) {
@@ -37,7 +38,7 @@ pub(super) fn lacks(cluster: &Cluster, oracles: &Oracles) -> Option<String> {
     shard_lacks(cluster, CONTROLLER, CONTROLLER_REPLICAS, |_| true)
 }
 
-/// Whether a shard that is to have so many replicas on these stores is not held as it should be.
+/// Describes how a shard deviates from having `full` replicas on the stores that `belongs_on` accepts, if it does.
 fn shard_lacks(
     cluster: &Cluster,
     shard: ShardId,
@@ -48,11 +49,11 @@ fn shard_lacks(
     let stays: BTreeSet<StoreId> = stays.collect();
     let held: BTreeSet<StoreId> = cluster.holders(shard.0).into_iter().collect();
     let most = full.min(stays.len()).max(1);
-    // Two voters are no better than one: the second waits for a third.
+    // Two voters tolerate no more failures than one, so the second may wait for a third.
     let is_even = most < full && most.is_multiple_of(2);
     let least = if is_even { most - 1 } else { most };
     let nodes: Vec<usize> = held.iter().copied().map(node_of).collect();
-    // If all are to be emptied, one keeps it.
+    // If all stores are draining, one of them keeps the shard.
     let is_placed = (stays.is_empty() || held.is_subset(&stays))
         && (least..=most).contains(&held.len())
         && cluster.is_held_by(shard.0, &nodes);

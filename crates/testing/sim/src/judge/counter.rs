@@ -1,12 +1,13 @@
-//! A key that is only incremented, by one. Its value only grows, so a read and an acknowledged increment each
-//! name the version that they saw; what an increment answers, no other does.
+//! An online linearizability checker for a key that is only incremented by one. The value only grows, so it serves as a
+//! version: no operation may see a value older than one seen before it began, and no two increments return the same
+//! value.
 
 use std::collections::BTreeSet;
 
 use super::{LINEARIZABLE, OUTCOME};
 use crate::violation::Violation;
 
-/// The key's history.
+/// What is known of a counter's history.
 #[derive(Debug, Default)]
 pub(crate) struct Counter {
     begun: i64,
@@ -16,7 +17,7 @@ pub(crate) struct Counter {
 }
 
 impl Counter {
-    /// The version that an operation that begins now must see at least.
+    /// The lowest value that an operation which begins now may see.
     pub(crate) fn floor(&self) -> i64 {
         self.newest
     }
@@ -37,7 +38,7 @@ impl Counter {
         Ok(())
     }
 
-    /// An increment that began at `floor` ended well.
+    /// Checks an acknowledged increment. `floor` is the result of `floor()` when it began.
     pub(crate) fn incremented(&mut self, floor: i64, value: i64) -> Result<(), Violation> {
         if value <= floor || !self.acknowledged.insert(value) {
             let detail = format!(
@@ -48,13 +49,13 @@ impl Counter {
         self.sees(value)
     }
 
-    /// An increment was said not to be applied.
+    /// Checks an increment that was reported as not applied.
     pub(crate) fn refused(&mut self) -> Result<(), Violation> {
         self.refused += 1;
         self.sees(self.newest)
     }
 
-    /// A read that began at `floor` ended.
+    /// Checks a read. `floor` is the result of `floor()` when it began.
     pub(crate) fn read(&mut self, floor: i64, value: i64) -> Result<(), Violation> {
         if value < floor {
             let detail = format!(
@@ -65,7 +66,7 @@ impl Counter {
         self.sees(value)
     }
 
-    /// All is over and the last read is in.
+    /// Checks, after the final read, that no acknowledged increment was lost.
     pub(crate) fn end(&self) -> Result<(), Violation> {
         let acknowledged = self.acknowledged.len() as i64;
         if self.newest < acknowledged {

@@ -1,8 +1,9 @@
-//! What clients saw of groups of keys, judged by the checker's model of Redis's commands.
+//! Checks commands on key groups (keys with a common hash tag) against the linearizability checker's model of Redis.
 //!
-//! Every write has a seed of its own, so the logs tell exactly which writes ran, and in which order. That order must fit
-//! the clients' times, and the model must give every answer in it. Only the places of reads, and the moments at which keys
-//! expire, are searched for. So writes of unknown outcome cost nothing, and a group can live as long as the run.
+//! Every write carries a unique seed, so the Raft logs show exactly which writes ran, and in which order. That order
+//! must agree with the clients' real-time order, and the model must produce every reply in it. The search only has to
+//! place the reads and the moments at which keys expire. Writes with an unknown outcome therefore cost nothing, and a
+//! group can be used for a whole run.
 
 use std::collections::BTreeMap;
 
@@ -25,17 +26,17 @@ use crate::violation::Violation;
 
 const MODEL: &str = "commands answer as the model of Redis does";
 
-/// The model's time is the number of a group's writes that have run, and in these lower bits the nanoseconds.
+/// A time in the model is the number of the group's writes that have run, followed by this many bits of nanoseconds.
 const TIME_BITS: u32 = 44;
 
-/// Operations that are shown before one that cannot be.
+/// How many preceding operations a failure message shows.
 const SHOWN_BEFORE: usize = 5;
 
 /// The requests on all groups.
 #[derive(Debug, Default)]
 pub(super) struct Groups {
     requests: BTreeMap<RequestId, Request>,
-    /// By their seeds.
+    /// The write requests, by seed.
     writes: BTreeMap<u64, RequestId>,
     /// The last WATCH of each group in each database.
     watches: BTreeMap<(Bytes, u8), Watch>,
@@ -43,7 +44,7 @@ pub(super) struct Groups {
 
 #[derive(Debug)]
 struct Request {
-    /// In nanoseconds. Its key is the group.
+    /// Times are in nanoseconds, and the key is the group's name.
     operation: Operation,
     database: u8,
     run: Run,
@@ -55,7 +56,7 @@ struct Request {
 type Writes = Vec<(u64, Operation)>;
 
 impl Groups {
-    /// A client sends a request. Returns whether it is one on a group.
+    /// Records a request if it is on a key group. Returns whether it is.
     pub(super) fn invoked(&mut self, at_ns: u64, client: u64, id: RequestId, body: &ForwardBody) -> bool {
         let Some((group, database, run)) = on_group(body) else {
             return false;
@@ -98,7 +99,7 @@ impl Groups {
         self.requests.is_empty()
     }
 
-    /// Any request is answered.
+    /// Records an answer. Requests that are not on a key group are ignored.
     pub(super) fn answered(&mut self, at: u64, id: RequestId, outcome: &ClientOutcome) {
         let Some(Request {
             operation,
@@ -138,7 +139,7 @@ impl Groups {
         }
     }
 
-    /// Judges all groups. With `stale_reads`, reads show nothing about time and are left out.
+    /// Checks all groups. With `stale_reads`, reads need not be linearizable and are left out.
     pub(super) fn judge(
         &self,
         ran: &[Ran<'_>],
@@ -175,7 +176,8 @@ impl Groups {
         Ok(counts)
     }
 
-    /// The writes that ran. One whose client has no answer gets that of the log, at the end of time.
+    /// The writes that ran, in log order. A write that was never answered gets the reply computed from the log, at the
+    /// end of time.
     fn in_order(
         &self,
         ran: &[Ran<'_>],
@@ -202,7 +204,8 @@ impl Groups {
                 return Err(request.violates("a write runs as it was sent", "is another one in the log"));
             }
             let mut write = request.ran(entry.applied_ns, entry.answer)?;
-            // A shard that cannot know refuses too. The scenes demand that it does not otherwise.
+            // A shard also aborts when it cannot tell whether a watched key changed, so an abort is always accepted.
+            // Scripted tests check that there are no needless aborts.
             if !run.watched.is_empty() && write.answer() == Some(&model::Answer::Refused) {
                 counts.watches_broken += 1;
                 continue;
@@ -230,7 +233,7 @@ impl Groups {
 }
 
 impl Request {
-    /// The write, which has run with this answer.
+    /// Checks the client's outcome against the answer computed from the log, and returns the completed operation.
     fn ran(&self, applied_ns: u64, answer: &Answer) -> Result<Operation, Violation> {
         let answer = replies(&self.run, answer);
         match &self.operation.outcome {
@@ -256,7 +259,8 @@ impl Request {
     }
 }
 
-/// The marks of watched keys are not compared, because the leader puts its verdicts in their place.
+/// Whether the logged commands are the ones sent. The marks of watched keys are not compared, because the leader
+/// replaces them with its verdicts.
 fn is_as_sent(logged: &Run, sent: &Run) -> bool {
     let watched = |run: &Run| Vec::from_iter(run.watched.iter().map(|(key, _)| key.clone()));
     has_same_commands(logged, sent)
@@ -264,7 +268,8 @@ fn is_as_sent(logged: &Run, sent: &Run) -> bool {
         && watched(logged) == watched(sent)
 }
 
-/// It has no seed that would tell whose it is, so the log alone says when it ran.
+/// The operation for a flush of the databases. A flush has no seed that identifies its client, so only the log says
+/// when it ran.
 fn flush_all() -> Operation {
     let run = model::Run {
         database: 1,
@@ -283,8 +288,8 @@ fn flush_all() -> Operation {
     }
 }
 
-/// The operations in the model's time. A read comes behind all writes that were answered before it was sent, and before
-/// all that were applied after it was answered.
+/// Converts the operations to the model's time. A read comes after all writes that were answered before it was sent,
+/// and before all writes that were applied after it was answered.
 fn by_position(writes: Writes, reads: &[&Operation]) -> Vec<Operation> {
     let mut due = vec![u64::MAX; writes.len() + 1];
     for (at, (_, write)) in writes.iter().enumerate().rev() {

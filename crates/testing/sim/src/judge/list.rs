@@ -1,10 +1,10 @@
-//! A key that is only appended to, with tokens of a fixed width that are each used once. Its content only ever
-//! grows, so a read and an acknowledged append each name the version that they saw (its length), and a history
-//! is linearizable exactly if
+//! An online linearizability checker for a key that is only appended to, like Jepsen's list-append workload. Each
+//! append adds a unique token of fixed width, so the value's length is its version. A history is linearizable exactly
+//! if:
 //!
-//! - all contents seen are prefixes of one list, in which no token stands twice and no refused one at all;
-//! - an operation sees no older version than any operation that had ended before it began, and an append a
-//!   newer one.
+//! - All values seen are prefixes of one list, which has no duplicate and no refused token.
+//! - No operation sees an older version than an operation that ended before it began, and an append creates a newer
+//!   one.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ const TOKEN_BYTES: usize = 4;
 /// What is known of an append.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Fate {
-    /// Under way, or its outcome is unknown.
+    /// In flight, or with an unknown outcome.
     Open,
     Acknowledged,
     Refused,
@@ -28,24 +28,24 @@ struct Append {
     /// The newest version that had been seen when it began.
     floor: usize,
     fate: Fate,
-    /// Where it stands.
+    /// The token's position in the list, once known.
     position: Option<usize>,
 }
 
-/// The key's history.
+/// What is known of a list's history.
 #[derive(Debug, Default)]
 pub(crate) struct List {
     appends: BTreeMap<u32, Append>,
     /// The longest content seen.
     known: Vec<u32>,
-    /// Acknowledged positions, which may lie behind what was seen.
+    /// The tokens by acknowledged position, which may be beyond the end of `known`.
     places: BTreeMap<usize, u32>,
     /// The newest version that an ended operation saw.
     newest: usize,
 }
 
 impl List {
-    /// The version that an operation that begins now must see at least.
+    /// The lowest version that an operation which begins now may see.
     pub(crate) fn floor(&self) -> usize {
         self.newest
     }
@@ -92,7 +92,7 @@ impl List {
         Ok(())
     }
 
-    /// An append ended well: the key is `bytes` long with it.
+    /// Checks an acknowledged append that returned the new length `bytes`.
     pub(crate) fn appended(&mut self, token: u32, bytes: i64) -> Result<(), Violation> {
         let version = bytes as usize / TOKEN_BYTES;
         if bytes <= 0 || !(bytes as usize).is_multiple_of(TOKEN_BYTES) {
@@ -118,7 +118,7 @@ impl List {
         Ok(())
     }
 
-    /// An append was said not to be applied.
+    /// Checks an append that was reported as not applied.
     pub(crate) fn refused(&mut self, token: u32) -> Result<(), Violation> {
         let Some(append) = self.appends.get_mut(&token) else {
             return Ok(());
@@ -130,7 +130,7 @@ impl List {
         }
     }
 
-    /// A read that began at `floor` ended with `content`.
+    /// Checks a read. `floor` is the result of `floor()` when it began.
     pub(crate) fn read(&mut self, floor: usize, content: &[u8]) -> Result<(), Violation> {
         let tokens: Vec<u32> = content
             .chunks_exact(TOKEN_BYTES)
@@ -170,7 +170,7 @@ impl List {
         Ok(())
     }
 
-    /// All is over and the last read is in: every acknowledged append must be there.
+    /// Checks, after the final read, that no acknowledged append was lost.
     pub(crate) fn end(&self) -> Result<(), Violation> {
         for (token, append) in &self.appends {
             let there = append

@@ -1,21 +1,21 @@
-//! What requests and answers are to the linearizability checker's model.
+//! Translates the store's requests and answers into the operations of the linearizability checker's key-value model.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, ExpireCondition, ForwardBody, Op, Query, SetCondition, SetExpiry};
 
 use crate::linearizability::{self, Command, Condition, Deadline};
 
-/// What a request is to the checker's model.
+/// A request in terms of the model.
 pub(crate) enum Meaning {
     /// An operation on a key.
     Command(Bytes, Command),
-    /// It neither changes nor shows anything that the model knows.
+    /// The request neither changes nor reveals anything that the model tracks.
     Nothing,
-    /// It changes these keys in a way that the model does not know.
+    /// The request changes these keys in a way that the model does not cover.
     Beyond(Vec<Bytes>),
 }
 
-/// What a request means. Flushing a shard is left to the caller, since it has no key.
+/// Translates a request. The caller must handle the flush of a shard, which has no key.
 pub(crate) fn meaning(body: &ForwardBody) -> Meaning {
     let op = match body {
         ForwardBody::Read(Query::Get { key }) => return Meaning::Command(key.clone(), Command::Get),
@@ -98,7 +98,7 @@ pub(crate) fn meaning(body: &ForwardBody) -> Meaning {
         Op::Flush
         | Op::Sweep { .. }
         | Op::SweepElements { .. }
-        // The other databases are judged as a group.
+        // Databases other than 0 are checked as a key group.
         | Op::RunIn(_)
         | Op::CountKeys
         | Op::FlushDatabases
@@ -111,7 +111,7 @@ pub(crate) fn meaning(body: &ForwardBody) -> Meaning {
         | Op::Ordered(_)
         // No simulated client restores a backup.
         | Op::Load { .. }
-        // No client sends it, and its keys are judged in `queues`.
+        // The result of a script. Its keys are checked in `queues`.
         | Op::Ran(_)
         | Op::Noop
         | Op::Prepare(_)
@@ -137,7 +137,7 @@ fn deadline(expiry: &SetExpiry) -> Deadline {
     }
 }
 
-/// What an answer to a request tells.
+/// Translates the answer to a request.
 pub(crate) fn told(body: &ForwardBody, answer: &Answer) -> linearizability::Answer {
     use linearizability::Answer as Told;
     let op = match body {

@@ -1,10 +1,12 @@
-//! What clients saw, judged key by key. Most kinds of keys are chosen so that their history can be judged as it
-//! grows, without a search: operations on them can be told apart by their effects. In the end the linearizability checker
-//! judges all histories (`record`), with the help of what the shards' logs tell (`witness`). Collections, transactions and
-//! databases are judged by groups of keys (`groups`).
+//! Checkers for the history of the key-value workload.
 //!
-//! Judged is when an operation was invoked and when its answer came, in true time. An operation whose outcome is
-//! unknown may have happened at any time after its invocation, once, or never; one that was refused, never.
+//! Most keys are used in a way that makes every operation's effect unique (`list`, `counter`, `register`), so they can
+//! be checked online, without a search. At the end of the run, the linearizability checker checks the full history
+//! (`record`), with hints from the shards' logs (`witness`). Collections, transactions and databases are checked in key
+//! groups (`groups`).
+//!
+//! Invocations and answers are timed with the simulator's true clock. An operation with an unknown outcome may take
+//! effect once, at any time after its invocation, or never. A refused operation must never take effect.
 
 mod counter;
 mod groups;

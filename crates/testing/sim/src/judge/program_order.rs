@@ -1,8 +1,9 @@
-//! The requests of one stream on one key take effect in the order in which they were sent, pipelined or not.
+//! Checks program order: the requests of one connection on one key take effect in the order in which they were sent,
+//! even if pipelined.
 //!
-//! On lists and counters every answered operation names the version that it saw or made, so order among
-//! operations is order among versions: a later one sees no older version, and a write makes a newer one than any
-//! operation before it saw. Requests whose outcome is unknown are not judged: they may happen later.
+//! On lists and counters, every answer reveals the version that the operation read or created. A later request must not
+//! see an older version, and a write must create a newer one. Requests with an unknown outcome are not checked, because
+//! they may take effect later.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +11,11 @@ use quorate_store::RequestId;
 
 use crate::violation::Violation;
 
-/// What an operation named.
+/// The version that an answer revealed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Seen {
-    /// The version that it read or made.
     pub(crate) version: i64,
-    /// Whether it made it.
+    /// Whether the operation created this version, rather than read it.
     pub(crate) made: bool,
 }
 
@@ -30,7 +30,7 @@ impl Seen {
 pub(crate) struct ProgramOrder(BTreeMap<u64, BTreeMap<RequestId, Seen>>);
 
 impl ProgramOrder {
-    /// The request with this id, which are given out in order, was answered.
+    /// Checks an answer. Request ids increase in the order of sending.
     pub(crate) fn answered(&mut self, stream: u64, id: RequestId, seen: Seen) -> Result<(), Violation> {
         let stream = self.0.entry(stream).or_default();
         let wrong = |(first, a): (RequestId, Seen), (second, b): (RequestId, Seen)| {
@@ -43,7 +43,7 @@ impl ProgramOrder {
                 detail,
             ))
         };
-        // All others fit each other, so only the neighbours can be violated.
+        // The recorded requests are consistent with each other, so it is enough to compare with the two neighbours.
         if let Some((before, earlier)) = stream.range(..id).next_back()
             && !seen.may_follow(*earlier)
         {

@@ -1,9 +1,8 @@
-//! What the clients of a simulation asked and were told, as a history that the linearizability checker can judge
-//! when all is over.
+//! Records the clients' requests and answers as a history, which the linearizability checker checks at the end of the
+//! run.
 //!
-//! Times are nanoseconds: virtual microseconds, and within one of them the order in which things happened, which
-//! is known here. A history says nothing about keys that were changed by a command which the checker's model does
-//! not know.
+//! Times are in nanoseconds: the virtual microsecond, plus a counter that orders the events within it. Keys that were
+//! changed by a command which the model does not cover are left out.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,20 +19,20 @@ use crate::counts::GroupCounts;
 use crate::linearizability::{Budget, History, OperationId, Unit, Verdict};
 use crate::violation::Violation;
 
-/// What one simulation's history may cost. Steps and bytes only: a verdict must not depend on the machine.
+/// The checker's budget for one run. There is no time limit, because the verdict must not depend on the machine.
 const BUDGET: Budget = Budget {
     steps: 5_000_000,
     bytes: 256 << 20,
     time: None,
 };
 
-/// Records while a simulation runs.
+/// Records the history of a run.
 #[derive(Debug)]
 pub(crate) struct Recorder {
     history: History,
-    /// Those that have not ended, with what they asked.
+    /// The requests in flight.
     under_way: BTreeMap<RequestId, (OperationId, ForwardBody)>,
-    /// Keys on which the model does not know everything that happened.
+    /// Keys that were changed by a command which the model does not cover.
     beyond_the_model: BTreeSet<Bytes>,
     stale_reads: bool,
     now_ns: u64,
@@ -42,7 +41,7 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    /// With `stale_reads`, reads show nothing about time and are left out.
+    /// With `stale_reads`, reads need not be linearizable and are left out.
     pub(crate) fn new(stale_reads: bool) -> Self {
         Self {
             history: History::new(Unit::Nanoseconds),
@@ -60,7 +59,7 @@ impl Recorder {
         self.now_ns
     }
 
-    /// A client sends a request.
+    /// Records that a client sends a request.
     pub(crate) fn invoked(
         &mut self,
         now_us: u64,
@@ -74,7 +73,7 @@ impl Recorder {
             return;
         }
         let is_read = matches!(body, ForwardBody::Read(_));
-        // Shard 0 is emptied as a whole now and then.
+        // Requests to shard 0 are left out, because it is flushed now and then.
         if !matches!(target, Target::Slot(_)) || (is_read && self.stale_reads) {
             return;
         }
@@ -88,7 +87,7 @@ impl Recorder {
         }
     }
 
-    /// It is answered. What is never answered has an unknown outcome.
+    /// Records an answer. A request that is never answered keeps an unknown outcome.
     pub(crate) fn answered(&mut self, now_us: u64, id: RequestId, outcome: &ClientOutcome) {
         let at = self.tick(now_us);
         self.groups.answered(at, id, outcome);
@@ -102,29 +101,28 @@ impl Recorder {
         }
     }
 
-    /// An entry was applied for the first time by any replica.
+    /// Records the first time that any replica applies an entry.
     pub(crate) fn applied(&mut self, now_us: u64, shard: ShardId, entry: &Entry) {
         let at = self.tick(now_us);
         self.witness.applied(at, shard, entry);
     }
 
-    /// A leader has applied this much.
+    /// Records a leader's applied index.
     pub(crate) fn led(&mut self, now_us: u64, shard: ShardId, applied: Index) {
         let at = self.tick(now_us);
         self.witness.led(at, shard, applied);
     }
 
-    /// A session has given the commands of a write another seed than its client.
+    /// Records that a session replaced the seed which identifies a client's write.
     pub(crate) fn seed_replaced(&mut self, sent: u64, drawn: u64) {
         self.witness.seed_replaced(sent, drawn);
     }
 
-    /// What the logs tell.
     pub(crate) fn witness(&self) -> &Witness {
         &self.witness
     }
 
-    /// The history, without the keys that the model does not know enough about.
+    /// The history, without the keys in `beyond_the_model`.
     pub(crate) fn history(&self) -> History {
         let mut known = History::new(self.history.unit());
         for operation in self.history.operations() {
@@ -135,7 +133,7 @@ impl Recorder {
         known
     }
 
-    /// The same, for the last time.
+    /// Like `history`, but may move the history out instead of copying it.
     pub(crate) fn take(&mut self) -> History {
         if self.beyond_the_model.is_empty() {
             std::mem::take(&mut self.history)
@@ -144,7 +142,7 @@ impl Recorder {
         }
     }
 
-    /// Judges the groups of keys, which are not part of the history.
+    /// Checks the key groups, which are not part of the history.
     pub(crate) fn judge_groups(&self) -> Result<GroupCounts, Violation> {
         if self.groups.is_empty() {
             return Ok(GroupCounts::default());
@@ -153,7 +151,7 @@ impl Recorder {
         self.groups.judge(&ran, self.stale_reads, &BUDGET)
     }
 
-    /// Judges the history.
+    /// Checks the history for linearizability.
     pub(crate) fn verdict(&self) -> Verdict {
         if self.beyond_the_model.is_empty() {
             self.witness.judge(&self.history, &BUDGET)
@@ -179,7 +177,7 @@ mod tests {
         ForwardBody::Read(Query::Get { key: "k".into() })
     }
 
-    /// Requests one after the other, all in one microsecond: even so their order counts.
+    /// Runs requests sequentially within one microsecond. Their order must still count.
     fn verdict(recorder: &mut Recorder, requests: Vec<(ForwardBody, Option<Answer>)>) -> Verdict {
         for (id, (body, answer)) in (0..).zip(requests) {
             recorder.invoked(7, 1, RequestId(id), Target::Slot(0), &body);

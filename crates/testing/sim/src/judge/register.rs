@@ -1,19 +1,21 @@
-//! A key that is set to values that are each used once, given deadlines, and deleted. A value that is gone
-//! never comes back: once an operation that began after a value's acknowledgement shows that the key does not
-//! hold it (another value, none, or an acknowledged overwrite), no later read may return it. This is what
-//! reads at a stale leader and clocks that disagree about a deadline (T2) would break.
+//! An online checker for a key that is set to unique values, expired and deleted. It checks that a value which is gone
+//! never comes back.
+//!
+//! A value is gone once an operation that began after its acknowledgement finds another value or none, or overwrites
+//! it. No later read may return it. Reads at a deposed leader, or clocks that disagree about an expiry time (T2), would
+//! break this.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{LINEARIZABLE, OUTCOME};
 use crate::violation::Violation;
 
-/// The key's history; times are true ones.
+/// What is known of a register's history. Times are from the simulator's true clock.
 #[derive(Debug, Default)]
 pub(crate) struct Register {
-    /// Acknowledged and perhaps still there, with the time of the acknowledgement.
+    /// Acknowledged values that may still be current, with the time of the acknowledgement.
     live: BTreeMap<u32, u64>,
-    /// Known to be gone since.
+    /// Values that are gone, with the time at which that became known.
     gone: BTreeMap<u32, u64>,
     refused: BTreeSet<u32>,
     seen: BTreeSet<u32>,
@@ -34,7 +36,7 @@ impl Register {
         }
     }
 
-    /// A SET ended well.
+    /// Records an acknowledged SET.
     pub(crate) fn set(&mut self, begun_us: u64, now_us: u64, value: u32) {
         self.holds(begun_us, now_us, Some(value));
         if !self.gone.contains_key(&value) {
@@ -42,12 +44,12 @@ impl Register {
         }
     }
 
-    /// A deletion ended well.
+    /// Records an acknowledged deletion.
     pub(crate) fn deleted(&mut self, begun_us: u64, now_us: u64) {
         self.holds(begun_us, now_us, None);
     }
 
-    /// A SET was said not to be applied.
+    /// Checks a SET that was reported as not applied.
     pub(crate) fn refused(&mut self, value: u32) -> Result<(), Violation> {
         self.refused.insert(value);
         if self.seen.contains(&value) {
@@ -59,7 +61,7 @@ impl Register {
         Ok(())
     }
 
-    /// A read ended.
+    /// Checks a read.
     pub(crate) fn read(&mut self, begun_us: u64, now_us: u64, value: Option<u32>) -> Result<(), Violation> {
         if let Some(value) = value {
             self.seen.insert(value);

@@ -1,15 +1,17 @@
-//! What commands on a group of keys, and their replies, are to the checker's model.
+//! Translates commands on a key group, and their replies, into the terms of the linearizability checker's model of
+//! Redis.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, ForwardBody, Op, Query, Run, Token, double};
 
 use crate::linearizability::{self, Reply};
 
-/// How the names of groups in database 0 begin. A group's name is the hash tag of its keys.
+/// The prefix of group names in database 0. A group's name is the hash tag of its keys.
 pub(crate) const GROUP: &str = "group";
-/// The name of the group that has all keys of the databases from 1 on.
+/// The name of the one group that has all keys outside database 0.
 pub(crate) const DATABASES_GROUP: &str = "databases";
-/// What makes an element long. The model is given its length instead, so that states are cheap to compare and can be read.
+/// The byte that pads long elements. The model gets the length instead of the padding, so that its states are readable
+/// and cheap to compare.
 pub(crate) const PADDING: u8 = b'~';
 
 /// Group, database and commands of a request on a group.
@@ -37,7 +39,7 @@ pub(super) fn run_of(op: &Op) -> Option<(u8, &Run)> {
     }
 }
 
-/// A word without its padding.
+/// Replaces a word's padding with its length.
 pub(super) fn brief(word: &Bytes) -> Bytes {
     match &word[..] {
         [first, rest @ ..] if !rest.is_empty() && rest.iter().all(|byte| *byte == PADDING) => {
@@ -47,7 +49,7 @@ pub(super) fn brief(word: &Bytes) -> Bytes {
     }
 }
 
-/// What an answer to commands tells. A malformed one has no replies, which fits no command.
+/// Translates an answer. A malformed answer becomes an empty list of replies, which the model rejects.
 pub(super) fn replies(run: &Run, answer: &Answer) -> linearizability::Answer {
     let reply = match answer {
         Answer::Reply(reply) => {

@@ -1,5 +1,5 @@
-//! What WATCH promises: a transaction runs only if no write has changed a watched key in between, whatever the key holds
-//! in the end. Which writes change a key is told by their commands and replies alone.
+//! Checks the guarantee of WATCH: a transaction only runs if no write changed a watched key in between, even if the old
+//! value was restored. Whether a write changed a key is inferred from its commands and replies.
 
 use bytes::Bytes;
 
@@ -14,12 +14,13 @@ pub(super) struct Watch {
     pub(super) key: Bytes,
     pub(super) mark: u128,
     pub(super) answered_ns: u64,
-    /// Reads of the key that began after that, with their replies. A transaction that runs finds the same.
+    /// Reads of the key that began after the WATCH was answered, with their replies. If the transaction runs, they must
+    /// still hold.
     pub(super) reads: Vec<(Vec<Bytes>, Reply)>,
 }
 
 impl Watch {
-    /// Keeps what a read has shown of the key.
+    /// Records what a read returned for the watched key.
     pub(super) fn note_read(&mut self, read: &Operation) {
         for (database, command, reply) in commands(read) {
             let is_of_key = database == self.database && command.get(1) == Some(&self.key);
@@ -32,7 +33,8 @@ impl Watch {
         }
     }
 
-    /// A write that has certainly broken it, among these in the order in which they were first applied.
+    /// Finds a write that certainly changed the key after the WATCH. `writes` are in the order in which they were first
+    /// applied.
     pub(super) fn broken_by<'a>(&self, writes: &'a [(u64, Operation)]) -> Option<&'a Operation> {
         let later = writes
             .iter()
@@ -43,7 +45,8 @@ impl Watch {
         })
     }
 
-    /// Flushes, swaps and a ZADD of a new score do not tell what they have changed. The reads show that.
+    /// Whether a command certainly changed the key. The replies of flushes, swaps and a ZADD that updates a score do
+    /// not reveal this, so `reads` covers those.
     fn is_changed_by(&self, database: u8, command: &[Bytes], reply: &Reply) -> bool {
         let names = |at: usize| database == self.database && command[at] == self.key;
         match (&command[0][..], reply) {

@@ -1,13 +1,13 @@
-//! What the shards' logs tell about the clients' writes: which of them took effect, and when.
+//! Uses the shards' logs to speed up the linearizability check.
 //!
-//! A write of unknown outcome may have taken effect at any later moment or never, and a search for an order has to
-//! try all of that. The simulator need not guess: it sees what is applied. A history in which each write took effect
-//! between the moment at which its entry was first applied anywhere and the one at which every client had to see it is one
-//! of those that the search would have to find, so if the checker accepts it, the history is linearizable. If not, nothing
-//! is concluded (whose write an entry was is told by content and answer only), and the history is judged by itself.
+//! A write with an unknown outcome may take effect at any later time or never, and a search must try every possibility.
+//! The simulator sees what is applied, so it can narrow each write to the interval from its first application on any
+//! replica to the time when every client had to see it. If the checker accepts the narrowed history, the original is
+//! linearizable. A rejection proves nothing, because entries are only matched to requests by content and answer, so the
+//! original history is then checked in full.
 //!
-//! Every client had to see a write once a leader had applied it, since leaders answer; once it was answered, which a leader
-//! that was deposed meanwhile does too; and once that holds of anything behind it in its shard's log.
+//! Every client has to see a write once a leader has applied it, once it was answered (possibly by a deposed leader),
+//! or once either is true of a later entry in the shard's log.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -24,20 +24,19 @@ use quorate_store::kv::{self, Space, Spaces, Txn};
 use super::meaning::{Meaning, meaning, told};
 use crate::linearizability::{Answer, Budget, Command, History, Operation, Outcome, Unit, Verdict, check_kv};
 
-/// Steps that the history as the logs tell it may take for a key. An order is found at once if there is one, and looking for
-/// another in vain is left to the history itself.
+/// The search steps per key for the narrowed history. If it has a valid order, that order is found almost at once.
 const STEPS: u64 = 100_000;
 
-/// Writes in the order in which they were first applied: a shard's in that of its log, and those of the child of a split
-/// behind it.
+/// All writes in the order in which they were first applied. This is log order within a shard, and the writes of a
+/// split's child come after the split.
 #[derive(Debug, Default)]
 pub(crate) struct Witness {
     writes: Vec<Write>,
-    /// Applied, but by no leader yet; by shard, places among the writes in the order of its log.
+    /// For each shard, the writes that no leader has applied yet: their log index and position in `writes`.
     unled: BTreeMap<ShardId, VecDeque<(Index, usize)>>,
-    /// For each seed that a session has drawn, the one by which the client knows that write.
+    /// Maps the seed that a session drew for a write to the seed that the client sent.
     sent_seeds: BTreeMap<u64, u64>,
-    /// See [`Witness::answers`]; kept until another write is applied.
+    /// The cached result of [`Witness::answers`]. Cleared when another write is applied.
     answers: OnceCell<Vec<Option<proto::Answer>>>,
 }
 
@@ -69,11 +68,11 @@ struct Write {
     led_ns: Option<u64>,
     shard: ShardId,
     index: Index,
-    /// None: the shard's members changed.
+    /// `None` for a membership change.
     command: Option<LogCommand>,
 }
 
-/// An operation whose entry was found: what it answered, and between which moments it took effect.
+/// An operation that was matched to a log entry: its answer, and the interval in which it took effect.
 struct Found {
     operation: usize,
     answer: Answer,
@@ -82,12 +81,12 @@ struct Found {
 }
 
 impl Witness {
-    /// An entry of a shard with keys was applied for the first time.
+    /// Records the first time that any replica applies an entry of a data shard.
     pub(crate) fn applied(&mut self, at_ns: u64, shard: ShardId, entry: &Entry) {
         let commands = match &entry.payload {
             Payload::ConfChange(_) => vec![None],
             Payload::Normal(data) => match LogCommand::decode(data) {
-                // Ordered key spaces have a judge of their own.
+                // Ordered key spaces have their own checker.
                 Ok(command) if command.op.feature() == Some(proto::Feature::OrderedKeys) => return,
                 Ok(command) => {
                     let ops = command.op.unbundled().into_iter();
@@ -120,7 +119,7 @@ impl Witness {
         Some(self.sent_seeds.get(&run.seed).copied().unwrap_or(run.seed))
     }
 
-    /// A leader has applied this much.
+    /// Records a leader's applied index.
     pub(crate) fn led(&mut self, at_ns: u64, shard: ShardId, applied: Index) {
         let Some(unled) = self.unled.get_mut(&shard) else {
             return;
@@ -131,7 +130,7 @@ impl Witness {
         }
     }
 
-    /// What each write answers if the logs are applied from their start; none if it does not run.
+    /// Replays the logs from the start, and returns each write's answer, or `None` if it does not run.
     fn answers(&self) -> Result<&[Option<proto::Answer>], EngineError> {
         if let Some(answers) = self.answers.get() {
             return Ok(answers);
@@ -165,7 +164,7 @@ impl Witness {
         Ok(ran.collect())
     }
 
-    /// The same, with their entries.
+    /// The writes that ran, with their log positions.
     pub(crate) fn logged(&self) -> Result<Vec<Logged<'_>>, EngineError> {
         let writes = self.writes.iter().zip(self.answers()?);
         let logged = writes.filter_map(|(write, answer)| {
@@ -180,9 +179,8 @@ impl Witness {
         Ok(logged.collect())
     }
 
-    /// The same history, in which each write has taken effect about when an entry like it was applied, with the answer
-    /// that it then had; and the unknown ones without such an entry never. What no leader had applied in the end, and
-    /// nothing that was answered came behind, no client saw.
+    /// Narrows a history: each write that matches a log entry gets that entry's interval and answer. Writes that still
+    /// have an unknown outcome are dropped: they have no entry, or no client can have seen it.
     fn settled(&self, history: &History) -> Result<History, EngineError> {
         let mut operations = history.operations().to_vec();
         for found in self.found(history)? {
@@ -204,7 +202,7 @@ impl Witness {
         Ok(settled)
     }
 
-    /// The operations that have an entry like them.
+    /// Matches operations to log entries by content and answer.
     fn found(&self, history: &History) -> Result<Vec<Found>, EngineError> {
         let operations = history.operations();
         let mut open: HashMap<(Bytes, Command), Vec<usize>> = HashMap::new();
@@ -241,7 +239,7 @@ impl Witness {
             };
             by_write.push(found);
         }
-        // By when what comes next in a shard's log had to be seen.
+        // For each shard, the time by which its next entry had to be visible.
         let mut seen: BTreeMap<ShardId, u64> = BTreeMap::new();
         for (write, found) in self.writes.iter().zip(&mut by_write).rev() {
             let led = write.led_ns.map_or(u64::MAX, in_unit);
@@ -262,7 +260,7 @@ impl Witness {
         Ok(by_write.into_iter().flatten().collect())
     }
 
-    /// Judges a history: first as the log tells it, which is soon done, and if that is not accepted, by itself.
+    /// Checks the narrowed history, which is fast, and falls back to the original history if that is not accepted.
     pub(crate) fn judge(&self, history: &History, budget: &Budget) -> Verdict {
         let brief = Budget {
             steps: budget.steps.min(STEPS),
@@ -276,8 +274,8 @@ impl Witness {
     }
 }
 
-/// What the writes amount to. Keys of several shards differ, so one space holds them all; sessions do not, and each
-/// shard has a table of its own.
+/// The state that replaying the writes builds. Shards have disjoint keys, which share one space, but each has its own
+/// session table.
 struct State {
     content: ModelEngine,
     shards: BTreeMap<ShardId, Shard>,
@@ -291,7 +289,7 @@ struct Shard {
     totals: SessionTotals,
     /// The shard's time (T1).
     stamp_ms: u64,
-    /// What it holds, as far as splits tell.
+    /// The shard's span, as far as splits have narrowed it.
     span: Span,
     epoch: Epoch,
 }
@@ -310,7 +308,7 @@ impl State {
         self.last_space
     }
 
-    /// A shard of the beginning, as it begins.
+    /// The initial state of a shard that exists from bootstrap.
     fn first(&mut self) -> Shard {
         Shard {
             sessions: self.new_space(),
@@ -324,14 +322,14 @@ impl State {
         }
     }
 
-    /// Every change of who holds a shard counts, whatever it changes; a split of an earlier epoch is void.
+    /// Raises the epoch for a membership change. A split that was proposed in an earlier epoch is ignored.
     fn members_changed(&mut self, shard: ShardId) {
         let first = self.first();
         self.shards.entry(shard).or_insert(first).epoch.conf_ver += 1;
     }
 
-    /// What a write answers; none if its session's table kept it from running (S4), its slot had another shard, or it
-    /// was a split.
+    /// Applies a write and returns its answer. Returns `None` for a split, for a write to another shard's slot, and for
+    /// a write that the session table rejects (S4).
     fn apply(&mut self, id: ShardId, command: &LogCommand) -> Result<Option<proto::Answer>, EngineError> {
         let first = self.first();
         let shard = self.shards.entry(id).or_insert(first);
@@ -363,7 +361,7 @@ impl State {
                 proto::Answer::Int(sessions::expire(&mut txn, space, totals, clients)?)
             }
             Op::Sweep { due } => {
-                // Keys that a split has given away meanwhile stay.
+                // Keys that a split has moved to another shard are not swept.
                 let own = due
                     .iter()
                     .filter(|(_, key)| shard.span.contains(&Address::hashed(key)));
@@ -396,7 +394,7 @@ impl State {
         Ok(Some(answer))
     }
 
-    /// A shard is split, and its session table with it.
+    /// Splits a shard and its session table.
     fn split(&mut self, shard: ShardId, split: &proto::Split) -> Result<(), EngineError> {
         let to = self.new_space();
         let Some(parent) = self.shards.get_mut(&shard) else {
@@ -431,8 +429,8 @@ impl State {
     }
 }
 
-/// Takes out the operation that may have taken effect from this moment on with this answer: the one that had to be over
-/// first, and of those of unknown outcome the oldest.
+/// Removes and returns the operation that best matches an entry applied at `from` with this answer: the candidate that
+/// ended first, or else the oldest with an unknown outcome.
 fn take(among: &mut Vec<usize>, operations: &[Operation], from: u64, answer: &Answer) -> Option<usize> {
     let until = |operation: &Operation| operation.ended().unwrap_or(u64::MAX);
     let may_be = |operation: &Operation| {
@@ -513,7 +511,8 @@ mod tests {
         );
         let impossible = nothing.judge(&history(1, Some("xx")), &BUDGET);
         assert!(matches!(impossible, Verdict::NotLinearizable(_)), "{impossible}");
-        // Stale: what was acknowledged is not in what a later read shows, even if it was not applied before that.
+        // A later read misses an acknowledged write. That is a stale read, even if the write was only applied
+        // afterwards.
         for applied in [5, 5000] {
             let mut witness = Witness::default();
             witness.applied(applied, SHARD, &append(1, "y", None));

@@ -1,7 +1,8 @@
-//! Nodes ask the controller for ids and timestamps all the time, and none is ever given twice (design, section 6).
+//! Workload and checker for the controller's id and timestamp allocation. Nodes request ranges all the time. No two
+//! ranges may overlap, and a range must be above all that were allocated before it was requested.
 //!
-//! What is asked before a node dies may never be answered; everything else must be, once faults have ended. Now and then a
-//! node wants the cluster to begin again (PS-08), or comes under the id of a store that has registered (P7), and is refused.
+//! A request to a node that dies may stay unanswered. All others must be answered in the liveness phase. Some requests
+//! try to bootstrap the cluster again (PS-08) or to register under another store's id (P7), and must be refused.
 
 use std::collections::BTreeMap;
 
@@ -18,12 +19,12 @@ use crate::cluster::{Cluster, Event};
 use crate::rng::{Rng, mix};
 use crate::violation::Violation;
 
-/// These questions are counted from here, above those about the placement.
+/// The first request id, above those of `placement`.
 pub(super) const FIRST: u64 = 7 << 60;
-/// Two in so many questions are such that they must be refused.
+/// Two in this many requests are invalid and must be refused.
 const REFUSED: u64 = 16;
 
-/// How long timestamps may take, in milliseconds.
+/// The timeout of a request for timestamps, in milliseconds.
 const TIMEOUT_MS: u32 = 2_000;
 
 const UNIQUE: &str = "ids are given once and rise";
@@ -31,31 +32,31 @@ const TIMESTAMPS: &str = "timestamps are given once and rise";
 const ONCE: &str = "a cluster begins once";
 const IDENTITY: &str = "a store's id belongs to one incarnation";
 
-/// What was asked and what was given.
+/// The requests in flight and the ranges allocated so far.
 pub(crate) struct Ids {
-    /// Of its own, so that it draws from nothing else.
+    /// A separate random stream.
     rng: Rng,
     questions: Questions<Asked>,
     given: Given,
     timestamps: Given,
 }
 
-/// The number behind the last of each run that was given, by its first.
+/// The allocated ranges, as a map from start to exclusive end.
 #[derive(Default)]
 struct Given(BTreeMap<u64, u64>);
 
 impl Given {
-    /// Behind the highest.
+    /// The end of the highest range.
     fn end(&self) -> u64 {
         self.0.last_key_value().map_or(0, |(_, end)| *end)
     }
 
-    /// How many runs there were.
+    /// The number of ranges.
     fn count(&self) -> u64 {
         self.0.len() as u64
     }
 
-    /// A run is given that was asked for when all below `above` had been.
+    /// Checks and records a range. `above` is the value of `end()` when the range was requested.
     fn give(&mut self, property: &'static str, first: u64, count: u32, above: u64) -> Result<(), Violation> {
         let end = first + u64::from(count);
         let before = self.0.range(..end).next_back();
@@ -77,15 +78,15 @@ impl Given {
 pub(crate) enum Wish {
     Ids(u32),
     Timestamps(u32),
-    /// The cluster is to begin again.
+    /// A second bootstrap.
     Begin,
-    /// The store on this node has another incarnation.
+    /// A registration under the id of this node's store, with a different incarnation.
     Impostor(usize),
 }
 
 struct Asked {
     wish: Wish,
-    /// The number behind the last that had been given when it was asked.
+    /// The end of the highest range when the request was sent.
     above: u64,
 }
 
@@ -99,17 +100,17 @@ impl Ids {
         }
     }
 
-    /// Questions that nodes which are up have not answered.
+    /// The number of unanswered requests to running nodes.
     pub(crate) fn under_way(&self) -> usize {
         self.questions.len()
     }
 
-    /// Runs of ids that were given.
+    /// The number of allocated id ranges.
     pub(crate) fn given(&self) -> u64 {
         self.given.count()
     }
 
-    /// Runs of timestamps that were given.
+    /// The number of allocated timestamp ranges.
     pub(crate) fn timestamps_given(&self) -> u64 {
         self.timestamps.count()
     }
@@ -119,7 +120,7 @@ impl Ids {
         self.given.end().checked_sub(1)
     }
 
-    /// A node died, and with it what it was asked.
+    /// Forgets the requests to a node that died.
     pub(super) fn lost(&mut self, node: usize) {
         self.questions.lost(node);
     }
@@ -154,7 +155,7 @@ impl Ids {
                 let detail = format!("{count} timestamps were asked for, and the answer is {other:?}");
                 Err(Violation::new(TIMESTAMPS, detail))
             }
-            // No node led for too long.
+            // The request timed out without a leader.
             (Wish::Timestamps(_), _) => Ok(()),
             (Wish::Ids(count), other) => {
                 let detail = format!("{count} ids were asked for, and the answer is {other:?}");
@@ -163,7 +164,7 @@ impl Ids {
         }
     }
 
-    /// Some node asks for something, and another one later.
+    /// Sends a random request through a random node, and schedules the next one.
     pub(crate) fn take(&mut self, cluster: &mut Cluster) {
         let Some(most_us) = cluster.sim.plan.load.take_ids_us_max else {
             return;
@@ -178,7 +179,7 @@ impl Ids {
         let next_us = self.rng.below(most_us);
         let wish = match kind {
             0 => Wish::Begin,
-            // Not before the true one is known.
+            // Only after the real store has registered.
             1 if cluster.nodes[other].is_registered() => Wish::Impostor(other),
             2..8 => Wish::Timestamps(count * 100),
             _ => Wish::Ids(count),
@@ -187,13 +188,13 @@ impl Ids {
         cluster.sim.after(next_us, Event::TakeIds);
     }
 
-    /// Asks the controller through a node. Nothing happens while that is down.
+    /// Sends a request to the controller through a node. Does nothing if the node is down.
     pub(crate) fn ask(&mut self, cluster: &mut Cluster, node: usize, wish: Wish) {
         if !cluster.nodes[node].is_up() {
             return;
         }
         let above = match wish {
-            // Who leads must be confirmed, or what comes from an earlier leader may be lower.
+            // With broken leases, a deposed leader may return lower timestamps.
             Wish::Timestamps(_) if cluster.sim.plan.leases_may_lie() => 0,
             Wish::Timestamps(_) => self.timestamps.end(),
             _ => self.given.end(),
@@ -265,7 +266,7 @@ mod tests {
         let early = asked(&mut ids, Wish::Ids(2));
         let first = asked(&mut ids, Wish::Ids(3));
         ids.answered(0, first, &given(10)).unwrap();
-        // Asked before the other was answered, so it may be below.
+        // This was requested before the other was answered, so it may be lower.
         ids.answered(0, early, &given(8)).unwrap();
         for (count, wrong) in [(1, 12), (5, 6), (3, 10), (1, 7)] {
             let id = asked(&mut ids, Wish::Ids(count));

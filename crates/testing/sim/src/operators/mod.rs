@@ -1,12 +1,12 @@
-//! Requests that are no client's: an operator changes who holds a shard, its slots and the placement, and nodes take ids.
+//! Administrative requests: changes of members, splits, placement and users, and the allocation of ids.
 //!
 //! | file | subject |
 //! | --- | --- |
-//! | `shards` | who holds a shard, and splits |
-//! | `placement` | groups and stores: they join, leave, are drained and removed, and new machines come |
-//! | `ids` | ids and timestamps, none of which is given twice |
-//! | `users` | users change, and clients stay logged in |
-//! | `questions` | what was asked and is not answered |
+//! | `shards` | membership changes and splits |
+//! | `placement` | groups and stores that join, leave, drain and are removed |
+//! | `ids` | ids and timestamps, which must be unique |
+//! | `users` | changes of users, while clients stay logged in |
+//! | `questions` | the table of unanswered requests |
 
 mod ids;
 mod placement;
@@ -24,7 +24,7 @@ pub(crate) use placement::Placement;
 pub(crate) use shards::Shards;
 pub(crate) use users::Users;
 
-/// Their requests are counted from here, far above those of clients.
+/// The first request id of operators, far above those of clients.
 pub(crate) const FIRST: u64 = shards::FIRST;
 
 pub(crate) struct Operators {
@@ -44,12 +44,12 @@ impl Operators {
         }
     }
 
-    /// Questions to the controller that nodes which are up have not answered, and machines that wait for an id.
+    /// The number of unanswered requests to running nodes, and of machines that wait for an id.
     pub(crate) fn under_way(&self) -> usize {
         self.ids.under_way() + self.placement.under_way() + self.users.under_way()
     }
 
-    /// A node answers.
+    /// Routes an answer to the operator that owns its request id.
     pub(crate) fn answered(
         &mut self,
         cluster: &mut Cluster,
@@ -68,7 +68,7 @@ impl Operators {
         }
     }
 
-    /// A node died, and with it what it was asked.
+    /// Forgets the requests to a node that died.
     pub(crate) fn lost(&mut self, node: usize) {
         self.ids.lost(node);
         self.users.lost(node);

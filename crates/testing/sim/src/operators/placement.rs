@@ -1,5 +1,5 @@
-//! An operator of groups and stores: has groups join and leave, moves shards, drains and removes stores, and brings new
-//! machines, by asking the controller through nodes that may die meanwhile.
+//! A simulated operator of groups and stores. It sends placement commands to the controller through random nodes, which
+//! may die meanwhile, and follows stores through joining and removal.
 
 use std::collections::BTreeSet;
 
@@ -15,16 +15,17 @@ use crate::cluster::{Cluster, Event, PlacementStep, node_of};
 use crate::rng::{Rng, mix};
 use crate::violation::Violation;
 
-/// These questions are counted from here: above those about single shards, below those for ids.
+/// The first request id, between those of `shards` and `ids`.
 pub(super) const FIRST: u64 = 13 << 59;
-/// Virtual microseconds after which a machine looks whether it has an id.
+/// Virtual microseconds after which a joining machine asks again for an id.
 const PATIENCE_US: u64 = 3_000_000;
 /// Virtual microseconds between two attempts to remove a store.
 const REMOVAL_US: u64 = 1_500_000;
-/// Virtual microseconds between two stores of a cluster that grows: from before the first is up until long after.
+/// The range of virtual microseconds between two joins in a growing cluster. It reaches from before the previous store
+/// is up until long after.
 const GROWTH_US: [u64; 2] = [200_000, 10_000_000];
 
-/// A machine that asks for an id.
+/// A joining machine that waits for its store id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Coming {
     node: usize,
@@ -34,23 +35,23 @@ struct Coming {
 /// What the controller was asked for.
 #[derive(Debug)]
 enum Wish {
-    /// May be refused.
+    /// A change that may succeed or be refused.
     Change,
-    /// Must be refused.
+    /// An invalid command that must be refused.
     Nonsense(ControlCommand),
     /// A machine asks for an id.
     Admit(Coming),
 }
 
-/// What was asked and what is wanted.
+/// The operator's requests in flight and its pending goals.
 pub(crate) struct Placement {
-    /// Of its own, for what is asked again.
+    /// A separate random stream.
     rng: Rng,
     questions: Questions<Wish>,
     coming: Option<Coming>,
     /// Stores that are to be removed once they are empty.
     removing: BTreeSet<StoreId>,
-    /// What was asked for since this was looked at.
+    /// The commands sent since the world last passed them to the oracles.
     pub(crate) asked: Vec<ControlCommand>,
 }
 
@@ -65,12 +66,12 @@ impl Placement {
         }
     }
 
-    /// Questions that nodes which are up have not answered, and machines that wait for an id.
+    /// The number of unanswered requests to running nodes, and of machines that wait for an id.
     pub(super) fn under_way(&self) -> usize {
         self.questions.len() + usize::from(self.coming.is_some())
     }
 
-    /// A node died, and with it what it was asked.
+    /// Forgets the requests to a node that died.
     pub(super) fn lost(&mut self, node: usize) {
         self.questions.lost(node);
     }
@@ -96,12 +97,12 @@ impl Placement {
         self.ask(cluster, Wish::Change, command);
     }
 
-    /// Asks for what cannot be, and must be refused.
+    /// Sends an invalid command, which must be refused.
     pub(crate) fn change_in_vain(&mut self, cluster: &mut Cluster, command: ControlCommand) {
         self.ask(cluster, Wish::Nonsense(command.clone()), command);
     }
 
-    /// The controller has answered through a node.
+    /// Checks the controller's answer.
     pub(super) fn answered(
         &mut self,
         cluster: &mut Cluster,
@@ -125,7 +126,7 @@ impl Placement {
         }
     }
 
-    /// Looks at something again.
+    /// Handles one of the operator's timers.
     pub(crate) fn go_on(&mut self, cluster: &mut Cluster, step: PlacementStep) {
         match step {
             PlacementStep::Birth => self.ask_for_admission(cluster),
@@ -136,14 +137,14 @@ impl Placement {
     }
 }
 
-/// Stores that go.
+/// Draining and removing stores.
 impl Placement {
-    /// Asks for a store to be used for something else.
+    /// Asks to change a store's service state.
     pub(crate) fn set_service(&mut self, cluster: &mut Cluster, store: StoreId, service: Service) {
         self.change(cluster, ControlCommand::SetStore { store, service });
     }
 
-    /// A store is to be removed once it is empty.
+    /// Keeps asking to remove a store until that succeeds.
     pub(crate) fn remove(&mut self, cluster: &mut Cluster, store: StoreId) {
         self.removing.insert(store);
         let step = PlacementStep::Removal(store);
@@ -154,7 +155,7 @@ impl Placement {
         self.removing.contains(&store)
     }
 
-    /// A store is not to be removed.
+    /// Cancels `remove`.
     pub(crate) fn keep(&mut self, store: StoreId) {
         self.removing.remove(&store);
     }
@@ -169,9 +170,9 @@ impl Placement {
     }
 }
 
-/// Machines that come while the cluster runs and ask to be stores, as a node does that is started with `--join`.
+/// Machines that join a running cluster, like a node that is started with `--join`.
 impl Placement {
-    /// A cluster that begins with fewer stores than it is to have gets the next one after a while.
+    /// Schedules the next join, if the cluster began with fewer stores than planned.
     pub(crate) fn plan_growth(&mut self, cluster: &mut Cluster) {
         if cluster.sim.plan.grows() {
             let after_us = self.rng.range_log(GROWTH_US[0], GROWTH_US[1]);
@@ -191,23 +192,23 @@ impl Placement {
         self.plan_growth(cluster);
     }
 
-    /// The next machine that is no store, unless another is about to be one.
+    /// The next machine that can join, unless another one is joining.
     pub(crate) fn next_birth(&self, cluster: &Cluster) -> Option<usize> {
         next_unborn(cluster).filter(|_| self.coming.is_none())
     }
 
-    /// A machine asks to be a store.
+    /// Makes a machine ask to join.
     pub(crate) fn bring(&mut self, cluster: &mut Cluster, node: usize, incarnation: u64) {
         let incarnation = Incarnation(u128::from(incarnation));
         self.coming = Some(Coming { node, incarnation });
         self.ask_for_admission(cluster);
-        // As one does that is restarted before it has its answer.
+        // Ask twice, like a node that restarts before it has the answer.
         if self.rng.one_in(3) {
             self.ask_for_admission(cluster);
         }
     }
 
-    /// Asks, and later again through another node: the first one may be dead, or take long.
+    /// Asks for a store id and schedules a retry, because the node that is asked may die or be slow.
     fn ask_for_admission(&mut self, cluster: &mut Cluster) {
         let Some(coming) = self.coming else {
             return;
@@ -227,7 +228,7 @@ impl Placement {
         cluster.sim.after(PATIENCE_US, Event::Placement(step));
     }
 
-    /// A machine has its id: it formats its disks and starts.
+    /// Checks a machine's new id, and schedules its first start.
     fn admitted(
         &mut self,
         cluster: &mut Cluster,
@@ -240,7 +241,7 @@ impl Placement {
             store: admission.store,
             incarnation,
         };
-        // Ids of stores are counted up, and machines come one by one.
+        // Store ids are sequential, and machines join one at a time.
         let expected = (cluster.nodes[0].identity.cluster, StoreId(node as u64 + 1));
         if (identity.cluster, identity.store) != expected {
             let detail = format!("the machine that would be n{} got {admission:?}", node + 1);
@@ -267,7 +268,7 @@ fn next_unborn(cluster: &Cluster) -> Option<usize> {
 fn not_admitted(cluster: &Cluster, coming: Coming, outcome: &ClientOutcome) -> Result<(), Violation> {
     let is_removed = cluster.nodes[coming.node].service == Some(Service::Removed);
     match outcome {
-        // A leader that has just been elected says so, and is asked again.
+        // A newly elected leader is not ready yet. The request is retried.
         ClientOutcome::Done(Answer::Error(CommandError::NotHeardYet)) => Ok(()),
         ClientOutcome::Done(Answer::Error(CommandError::StoreRemoved)) if is_removed => Ok(()),
         _ => {

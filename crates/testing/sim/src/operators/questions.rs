@@ -1,4 +1,4 @@
-//! Questions to nodes, each of which is answered once.
+//! A table of unanswered requests, which checks that each is answered once, by the node that was asked.
 
 use std::collections::BTreeMap;
 
@@ -6,14 +6,14 @@ use quorate_store::RequestId;
 
 use crate::violation::Violation;
 
-/// What was asked and is not answered, with the node that was asked.
+/// The unanswered requests, each with its node.
 pub(super) struct Questions<T> {
     next_id: u64,
     open: BTreeMap<RequestId, (usize, T)>,
 }
 
 impl<T> Questions<T> {
-    /// Their ids are counted from `first`.
+    /// Request ids start at `first`.
     pub(super) fn new(first: u64) -> Self {
         Self {
             next_id: first,
@@ -21,7 +21,7 @@ impl<T> Questions<T> {
         }
     }
 
-    /// A node is asked; returns the question's id.
+    /// Records a request to a node, and returns its id.
     pub(super) fn ask(&mut self, node: usize, question: T) -> RequestId {
         let id = RequestId(self.next_id);
         self.next_id += 1;
@@ -29,7 +29,7 @@ impl<T> Questions<T> {
         id
     }
 
-    /// A node answers; returns what it was asked.
+    /// Removes and returns an answered request.
     pub(super) fn answered(&mut self, node: usize, id: RequestId) -> Result<T, Violation> {
         match self.open.remove(&id) {
             Some((asked, question)) if asked == node => Ok(question),
@@ -41,7 +41,7 @@ impl<T> Questions<T> {
         }
     }
 
-    /// A node died, and with it what it was asked.
+    /// Forgets the requests to a node that died.
     pub(super) fn lost(&mut self, node: usize) {
         self.open.retain(|_, (asked, _)| *asked != node);
     }

@@ -1,4 +1,4 @@
-//! An operator chooses who holds a shard, and splits shards, by requests to any node.
+//! A simulated operator that requests membership changes and splits through any node.
 
 use std::collections::BTreeMap;
 
@@ -9,26 +9,26 @@ use quorate_store::{ClientOutcome, ClientRequest, Input, ReadFrom, RequestId, Ro
 
 use crate::cluster::Cluster;
 
-/// Its requests are counted from here, far above those of scripts.
+/// The first request id, above those of scripted clients.
 pub(super) const FIRST: u64 = 3 << 61;
 /// How long a request may look for the shard's leader, in milliseconds.
 const TIMEOUT_MS: u32 = 2_000;
-/// Ids for what splits make, which the controller never gives: shards and replicas are counted from here.
+/// The first shard id and replica id for splits. The controller never allocates ids this high.
 const FIRST_CHILD: u64 = 1 << 40;
 const FIRST_REPLICA: u64 = 1 << 41;
 
-/// What it asked for, and how that ended.
+/// The operator's requests and their outcomes.
 #[derive(Default)]
 pub(crate) struct Shards {
     requests: u64,
     splits: u64,
     ended: BTreeMap<RequestId, ClientOutcome>,
-    /// Shards whose stores it has chosen since this was looked at.
+    /// The shards whose members the operator has changed since the world last told the oracles.
     pub(crate) changed: Vec<ShardId>,
 }
 
 impl Shards {
-    /// Asks a node for a change of a shard. Nothing happens while that is down.
+    /// Asks a node for a change of a shard. Does nothing if the node is down.
     pub(crate) fn ask(
         &mut self,
         cluster: &mut Cluster,
@@ -83,7 +83,7 @@ impl Shards {
         RequestId(FIRST + self.requests - 1)
     }
 
-    /// A split at a slot, with ids that nothing had, for so many replicas.
+    /// A split at a slot, with fresh ids for `replicas` replicas.
     pub(crate) fn split(&mut self, slot: u16, replicas: u64) -> Manage {
         self.splits += 1;
         let first = FIRST_REPLICA + 16 * self.splits;
@@ -97,7 +97,6 @@ impl Shards {
         }
     }
 
-    /// A node answers.
     pub(super) fn answered(&mut self, id: RequestId, outcome: &ClientOutcome) {
         self.ended.insert(id, outcome.clone());
     }

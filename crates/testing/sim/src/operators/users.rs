@@ -1,6 +1,9 @@
-//! An operator makes, changes and deletes users through any node, and clients stay logged in on all of them (rules U).
+//! Workload and checker for access control (rules U). An operator creates, changes and deletes users through random
+//! nodes, while clients stay logged in on all nodes. An acknowledged change must be in force on every node that serves
+//! clients.
 //!
-//! Each change allows its user one key, which is named after the change. So a login shows by which change it is judged.
+//! Each change allows its user exactly one key, named after the change's number. The key that a login may read
+//! therefore shows which change applies to it.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +16,7 @@ use crate::cluster::{Cluster, Event};
 use crate::rng::{Rng, mix};
 use crate::violation::Violation;
 
-/// These questions are counted from here, above those for ids.
+/// The first request id, above those of `ids`.
 pub(super) const FIRST: u64 = 15 << 59;
 const NAMES: [&str; 2] = ["worker", "reader"];
 
@@ -29,14 +32,14 @@ struct Asked {
     table: Vec<u8>,
 }
 
-/// What a server keeps beside its store.
+/// The access control state that a server keeps outside its store.
 #[derive(Default)]
 struct Server {
     change: u64,
     table: Table,
     /// By user, with the change under which the client logged in.
     logins: BTreeMap<&'static str, (Login, u64)>,
-    /// It let anybody in after a change was answered.
+    /// Whether the node still served without users after a change was acknowledged.
     was_open: bool,
 }
 
@@ -46,7 +49,7 @@ pub(crate) struct Users {
     servers: BTreeMap<usize, Server>,
     /// The table of each change that a node has had or that was answered.
     tables: BTreeMap<u64, Vec<u8>>,
-    /// The newest change that was answered: for each user, and of those that deleted it.
+    /// For each user, the newest acknowledged change. `deleted` has the newest acknowledged deletion.
     changed: BTreeMap<&'static str, u64>,
     deleted: BTreeMap<&'static str, u64>,
 }
@@ -72,7 +75,7 @@ impl Users {
         self.servers.remove(&node);
     }
 
-    /// Plans the next change. The first may come late, when faults have struck.
+    /// Schedules the next change. The first may come late, after some faults.
     pub(crate) fn plan(&mut self, cluster: &mut Cluster) {
         if let Some(most_us) = cluster.sim.plan.load.change_users_us_max {
             let most_us = if cluster.sim.now_us == 0 {
@@ -151,13 +154,13 @@ impl Users {
         note_table(&mut self.tables, asked.change, &asked.table)
     }
 
-    /// After a node's turn, each of its clients sends a command.
+    /// Checks, after a node's turn, what each of its logged-in clients is allowed to do.
     pub(crate) fn turned(&mut self, cluster: &Cluster, node: usize, now_us: u64) -> Result<(), Violation> {
         let process = cluster.nodes[node].process.as_ref();
         let (Some(process), Some(_)) = (process, cluster.sim.plan.load.change_users_us_max) else {
             return Ok(());
         };
-        // K4: it would take that first.
+        // The worker would process its mailbox before any client command (K4).
         if process.last().has_mail() {
             return Ok(());
         }
@@ -191,7 +194,7 @@ impl Users {
             return Ok(());
         }
         if change == 0 {
-            // Most stores have had the users durably, so none of them can be open again.
+            // Once a change is acknowledged, a majority has stored the users durably and cannot be open again.
             let open = cluster.nodes.iter().filter_map(|node| node.process.as_ref());
             let open = open.filter(|process| process.first().users().get().edition.change == 0);
             if !self.changed.is_empty() && 2 * open.count() >= cluster.members().len() {
@@ -236,7 +239,7 @@ impl Users {
         Ok(())
     }
 
-    /// A node that does not serve.
+    /// Describes a node that does not serve clients because its copy of the users may be out of date.
     pub(crate) fn in_doubt(cluster: &Cluster) -> Option<String> {
         cluster.members().into_iter().find_map(|at| {
             let node = &cluster.nodes[at];

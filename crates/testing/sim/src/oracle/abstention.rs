@@ -1,6 +1,8 @@
-//! When a replica must not vote: while it is rebuilt (P3), and for an election timeout after its process has locked the
-//! directory, since a lease may count on the process before (L2). Such a vote does harm only if much else comes together, so
-//! the vote itself is looked for.
+//! Oracle: a replica must not vote while it is being rebuilt (P3), or within an election timeout after its process
+//! locked the data directory, because a leader's lease may still rely on the previous process (L2).
+//!
+//! Such a vote only causes visible harm when many other things coincide, so the oracle inspects every vote that is
+//! sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,19 +14,19 @@ use crate::violation::Violation;
 
 #[derive(Debug, Default)]
 pub(crate) struct Abstention {
-    /// By node: the time of its own clock before which it gives no vote.
+    /// For each node, the time on its own clock before which it must not vote.
     quiet_until_us: BTreeMap<usize, u64>,
-    /// Candidates to which a leader hands over. It has given up its lease.
+    /// Targets of a leadership transfer. Voting for them is allowed, because the old leader has given up its lease.
     successors: BTreeSet<(ShardId, ReplicaId, Term)>,
 }
 
 impl Abstention {
-    /// A process has started where there are leases.
+    /// Records the start of a process that runs with leases enabled.
     pub(crate) fn started(&mut self, node: usize, quiet_until_us: u64) {
         self.quiet_until_us.insert(node, quiet_until_us);
     }
 
-    /// A replica sends a message at a time of its own clock.
+    /// Checks a message that a replica sends. `mono_us` is the time on the sender's clock.
     pub(crate) fn sent(
         &mut self,
         (node, shard): At,

@@ -1,5 +1,7 @@
-//! Leader append-only: a leader never overwrites or deletes entries in its log; it only appends new ones (Raft,
-//! section 5.3, figure 3).
+//! Oracle for Leader Append-Only: a leader never overwrites or deletes entries in its log (Raft, section 5.3, figure
+//! 3).
+//!
+//! The oracle notes every truncation, and fails at the end of the turn if the replica was leader throughout.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +10,7 @@ use quorate_raft::{Index, Term};
 use super::At;
 use crate::violation::Violation;
 
-/// What each replica cut from its log in the turn under way. Whether it led is known only at its end.
+/// A description of each replica's truncation in the current turn.
 #[derive(Debug, Default)]
 pub(crate) struct AppendOnly(BTreeMap<At, String>);
 
@@ -28,7 +30,7 @@ impl AppendOnly {
         self.0.insert(at, "replaced its log".into());
     }
 
-    /// A turn ended; `led`: the replica led in `term` before the turn and does so after it.
+    /// Checks a finished turn. `led` is whether the replica was leader of `term` both before and after it.
     pub(crate) fn ended(&mut self, at: At, term: Term, led: bool) -> Result<(), Violation> {
         match self.0.remove(&at) {
             Some(what) if led => {

@@ -1,5 +1,7 @@
-//! A leader commits by counting only entries of its own term (Raft, section 5.4.2): where its commit index rises to,
-//! there is one. An earlier term's entry on a majority may still be replaced (figure 8 of the paper).
+//! Oracle: a leader only commits entries of its own term by counting replicas (Raft, section 5.4.2). An entry of an
+//! earlier term may still be replaced even though a majority has it (figure 8).
+//!
+//! Whenever a leader's commit index rises, the entry at the new index must be of the leader's term.
 
 use quorate_raft::{Index, Term};
 
@@ -13,7 +15,7 @@ pub(crate) fn check_commit(
     commit: Index,
     entry_term: Option<Term>,
 ) -> Result<(), Violation> {
-    // None: compacted already.
+    // `None` means that the entry was already compacted.
     if entry_term.is_none_or(|term| term == leads_in) {
         return Ok(());
     }

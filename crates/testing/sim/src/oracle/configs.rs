@@ -1,8 +1,12 @@
-//! Configs (design, section 6): numbered without gaps and never changed, every slot in one shard and every shard in one
-//! group, no store in two. What `Join` and `Leave` make is balanced, with the fewest moves. A store that was removed stays
-//! so.
+//! Oracle for the controller's configs (versions of the desired placement):
 //!
-//! The oracle sees the controller's state whenever a command that may change it was applied for the first time anywhere.
+//! - Configs are numbered without gaps and never change.
+//! - Every slot is in one shard, every shard in one group, and no store in two groups.
+//! - `Join` and `Leave` balance the shards with the fewest possible moves.
+//! - A removed store stays removed.
+//!
+//! The oracle reads the controller's state whenever a command that may change it is applied for the first time on any
+//! replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,13 +31,13 @@ const GONE: &str = "a store that was removed stays so";
 #[derive(Debug, Default)]
 pub(crate) struct Configs {
     known: Controller,
-    /// By number.
+    /// All configs, indexed by number.
     all: Vec<Config>,
-    /// An entry that decided something and was first applied by a process that died of that.
+    /// The index of a command whose effect was not seen, because the first process to apply it died in that turn.
     pub(crate) missed: Option<Index>,
 }
 
-/// Whether an entry of the controller's shard may change what is decided.
+/// Whether an entry is a controller command that may change the configs or a store's service state.
 pub(crate) fn decides(shard: ShardId, entry: &Entry) -> bool {
     let Payload::Normal(data) = &entry.payload else {
         return false;
@@ -49,7 +53,7 @@ pub(crate) fn decides(shard: ShardId, entry: &Entry) -> bool {
 }
 
 impl Configs {
-    /// The cluster begins.
+    /// Records the bootstrap configs.
     pub(crate) fn begins(&mut self, bootstrap: &Bootstrap) {
         let begin = ControlCommand::Bootstrap(bootstrap.first_state());
         self.known.apply(0, &begin, &mut Vec::new());
@@ -59,18 +63,18 @@ impl Configs {
             .collect();
     }
 
-    /// The config of a number, and the newest for any that there is none of.
+    /// The config with this number, or the newest config if there is none.
     pub(crate) fn of(&self, num: i64) -> &Config {
         let known = usize::try_from(num).ok().and_then(|num| self.all.get(num));
         known.unwrap_or(self.newest())
     }
 
-    /// The newest config.
     pub(crate) fn newest(&self) -> &Config {
         self.known.history().newest()
     }
 
-    /// What the controller's state is now. Returns the stores that are used for something else since.
+    /// Checks the controller's current state against the previous one. Returns the stores that are new or whose service
+    /// state changed.
     pub(crate) fn seen(
         &mut self,
         now: Controller,
@@ -122,7 +126,7 @@ impl Configs {
     }
 }
 
-/// A config and what it became.
+/// Checks the step from one config to the next.
 fn check_next(
     earlier: &Config,
     delta: &Delta,
@@ -148,7 +152,7 @@ fn check_next(
     counts.leaves += u64::from(leaves > 0);
     counts.moves += moved as u64;
     counts.regroups += u64::from(joins + leaves == 0 && !delta.groups.is_empty());
-    // Several shards change their group at once only to be balanced.
+    // Only rebalancing moves several shards at once.
     if (joins + leaves > 0 || moved > 1) && !is_split {
         return check_balanced(earlier, config, moved);
     }
@@ -184,7 +188,7 @@ fn check_whole(config: &Config) -> Result<(), Violation> {
     Ok(())
 }
 
-/// `max - min <= 1`, and no shard moves that need not.
+/// Checks that the groups' shard counts differ by at most one, and that no shard moved needlessly.
 fn check_balanced(earlier: &Config, config: &Config, moved: usize) -> Result<(), Violation> {
     let count = |config: &Config| {
         let mut counts: BTreeMap<GroupId, usize> = BTreeMap::new();
@@ -197,7 +201,7 @@ fn check_balanced(earlier: &Config, config: &Config, moved: usize) -> Result<(),
     let of = |counts: &BTreeMap<GroupId, usize>, group: &GroupId| counts.get(group).copied().unwrap_or(0);
     let shares: Vec<usize> = config.groups.keys().map(|group| of(&has, group)).collect();
     let spread = shares.iter().max().unwrap_or(&0) - shares.iter().min().unwrap_or(&0);
-    // Groups that had most keep the larger shares.
+    // The groups that had the most shards keep the larger shares.
     let mut before: Vec<usize> = config.groups.keys().map(|group| of(&had, group)).collect();
     before.sort_unstable_by(|a, b| b.cmp(a));
     let (shards, groups) = (config.shards.len(), before.len().max(1));
@@ -297,7 +301,7 @@ mod tests {
             let found = check_next(&earlier, &to(shards), &config, &mut PlacementCounts::default());
             assert_eq!(found.is_ok(), is_right, "{shards:?}: {found:?}");
         }
-        // Two are there already, and change places with the others.
+        // The new group already has two shards, and swaps one with the old group.
         earlier.change(&to(&[1, 2]));
         let mut swapped = earlier.clone();
         for (shard, group) in [(1, 1), (3, 2)] {

@@ -1,12 +1,12 @@
-//! Every slot belongs to exactly one shard, as each store knows it: the shards meet without a gap and without
-//! an overlap.
+//! Oracle: in each store's routing table, every slot belongs to exactly one shard. Overlaps are checked by sampling
+//! during the run, and gaps in the liveness phase.
 
 use crate::violation::Violation;
 use quorate_request::{OnDemand, Span};
 use quorate_store::ShardRoute;
 
-/// Checks that a store's routes, which are in slot order, do not overlap. Some may be missing: a store that holds no
-/// replica of a shard hears of it now and then.
+/// Checks that a store's routes, sorted by slot, do not overlap. Gaps are allowed, because a store learns late of
+/// shards that it has no replica of.
 pub(crate) fn overlaps(node: usize, routes: &[ShardRoute]) -> Result<(), Violation> {
     for pair in routes.windows(2) {
         if pair[1].span.start() < pair[0].span.end() {
@@ -46,7 +46,7 @@ pub(crate) fn check(node: usize, routes: &[ShardRoute]) -> Result<(), Violation>
     Ok(())
 }
 
-/// Whether these spans hold every slot once, and all of each other key space of which they hold any.
+/// Whether the spans cover every slot exactly once, and likewise every other key space that they touch.
 pub(crate) fn are_whole<'a>(spans: impl IntoIterator<Item = &'a Span>) -> bool {
     let mut spans = Vec::from_iter(spans);
     spans.sort_unstable();

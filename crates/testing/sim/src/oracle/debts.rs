@@ -1,6 +1,8 @@
-//! A replica that lacks a committed entry which it has acknowledged is damaged, and must be in quarantine (P3). Otherwise its
-//! vote could elect a leader without that entry. The oracle takes this from the acknowledgements that it has seen, so it does
-//! not depend on the store to notice damage.
+//! Oracle: a replica that has lost a committed entry which it acknowledged must be in quarantine (P3). Otherwise its
+//! vote could elect a leader without that entry.
+//!
+//! The oracle compares each replica's log with the acknowledgements that it saw on the network, so it does not rely on
+//! the store to detect the damage.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +14,14 @@ use crate::violation::Violation;
 
 #[derive(Debug, Default)]
 pub(crate) struct Debts {
-    /// The replica of a shard that a node had last.
+    /// The latest replica id for each node and shard.
     latest: BTreeMap<At, ReplicaId>,
     /// The highest committed index that a replica has acknowledged in an earlier process.
     owed: BTreeMap<(ShardId, ReplicaId), Index>,
 }
 
 impl Debts {
-    /// A process starts. Before that, its replica of a shard has acknowledged the committed entries up to `index`.
+    /// Records, when a process starts, that its replica had acknowledged the committed entries up to `index`.
     pub(crate) fn restarted(&mut self, at: At, index: Index) {
         if let Some(replica) = self.latest.get(&at) {
             let owed = self.owed.entry((at.1, *replica)).or_default();
@@ -27,7 +29,7 @@ impl Debts {
         }
     }
 
-    /// A replica's log ends at `last`.
+    /// Checks a replica whose log ends at `last`.
     pub(crate) fn seen(
         &mut self,
         at: At,

@@ -1,5 +1,5 @@
-//! What a replica vouched for survives (rules P): after a crash its log still holds every entry that it had
-//! acknowledged to a leader and that was not replaced since.
+//! Oracle: acknowledged entries survive a crash (rules P). When a process restarts, its log must still hold every entry
+//! that it acknowledged to a leader, unless that entry was replaced later.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +8,12 @@ use quorate_raft::{Index, Term};
 use super::{At, Mirror};
 use crate::violation::Violation;
 
-/// Up to where each replica has vouched for what its log holds.
+/// The highest acknowledged index of each replica.
 #[derive(Debug, Default)]
 pub(crate) struct Durable(BTreeMap<At, Index>);
 
 impl Durable {
-    /// It acknowledged its log up to `index`.
+    /// Records that a replica acknowledged its log up to `index`.
     pub(crate) fn vouched(&mut self, at: At, index: Index) {
         let known = self.0.entry(at).or_default();
         *known = index.max(*known);
@@ -24,27 +24,27 @@ impl Durable {
         self.0.get(&at).copied().unwrap_or_default()
     }
 
-    /// Its log was damaged, and it has noticed.
+    /// Forgets a replica that was erased, or that has detected damage to its log.
     pub(crate) fn forget(&mut self, at: At) {
         self.0.remove(&at);
     }
 
-    /// Entries from `first` on are replaced; whether the new ones are durable it has not said yet.
+    /// Records that the entries from `first` on are being replaced. The new entries are not acknowledged yet.
     pub(crate) fn appended(&mut self, at: At, first: Index) {
         if let Some(known) = self.0.get_mut(&at) {
             *known = first.prev().min(*known);
         }
     }
 
-    /// A snapshot took the place of what it had. What others had instead may be gone; behind an entry that they agree on,
-    /// nothing may.
+    /// Records that a snapshot replaced the log. If the log matched the snapshot's last entry, acknowledged entries
+    /// after it must survive. Otherwise they may be dropped.
     pub(crate) fn reset(&mut self, at: At, before: &Mirror, (index, term): (Index, Term)) {
         if before.term(index) != Some(term) {
             self.appended(at, index.next());
         }
     }
 
-    /// A process found `after` where `before` was written.
+    /// Compares the log found at a restart (`after`) with the log that was written (`before`).
     pub(crate) fn restarted(&mut self, at: At, before: &Mirror, after: &Mirror) -> Result<(), Violation> {
         let vouched = self.vouched_for(at);
         let violation = |what: String| {

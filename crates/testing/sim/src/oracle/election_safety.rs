@@ -1,4 +1,5 @@
-//! Election safety: at most one leader can be elected in a given term (Raft, section 5.2, figure 3).
+//! Oracle for Election Safety: at most one leader is elected in a term (Raft, section 5.2, figure 3). The oracle
+//! remembers the first leader that it sees in each term.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -48,7 +49,7 @@ impl ElectionSafety {
             .collect()
     }
 
-    /// The replica is not there any more.
+    /// Forgets a replica that no longer exists.
     pub(crate) fn gone(&mut self, at: At) {
         if let Some(leading) = self.leading.get_mut(&at.1) {
             leading.remove(&at.0);

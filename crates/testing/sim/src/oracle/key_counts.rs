@@ -1,6 +1,6 @@
-//! The counts of keys that a replica keeps are those of a scan.
+//! Oracle: the key counts that a replica maintains incrementally equal the counts computed by a full scan.
 //!
-//! Rows are read as docs/internals/formats-engine.md draws them, not by the code that writes them.
+//! The rows are decoded as docs/internals/formats-engine.md specifies, independently of the code that writes them.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,7 +11,7 @@ use quorate_store::kv::{self, Kind, Spaces, Stored, database_ranges};
 
 use crate::violation::Violation;
 
-/// Kind and space, with which every row begins.
+/// The length of the prefix of every row key: kind and space.
 const HEADER: usize = 5;
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -96,7 +96,7 @@ fn scanned(view: &dyn View, spaces: Spaces, slots: &Range<u16>) -> Result<Rows, 
     Ok(counts.chain(rows).chain([(progress_row, progress)]).collect())
 }
 
-/// Those of the expiry indexes. The time of the last sweep is taken as it is stored.
+/// The expected marks of the expiry indexes. The time of the last sweep cannot be recomputed and is taken as stored.
 fn marks(view: &dyn View, spaces: Spaces, slots: &Range<u16>) -> Result<Rows, EngineError> {
     let [_, _, (of_slots, _), _] = kv::slot_ranges(spaces.data, slots.start, slots.end);
     let (of_databases, _) = database_ranges::counts(spaces.sessions);

@@ -1,8 +1,8 @@
-//! Leader completeness: if a log entry is committed in a given term, then that entry is present in the logs of the
-//! leaders of all higher terms (Raft, section 5.4, figure 3).
+//! Oracle for Leader Completeness: an entry that is committed in a term is in the log of every leader of a higher term
+//! (Raft, section 5.4, figure 3).
 //!
-//! With log matching it is enough to look at the newest entry that is known to be committed when a leader
-//! appears, and at each entry that becomes known as committed while it leads.
+//! Given Log Matching, two checks suffice: a new leader must have the newest committed entry, and current leaders must
+//! have each newly committed entry.
 
 use std::collections::HashMap;
 
@@ -23,9 +23,9 @@ pub(crate) struct LeaderCompleteness {
 struct Committed {
     /// The entry's term and its hash.
     entry: (Term, u64),
-    /// The lowest term in which a replica knew that it is committed: not below the one that committed it. It may
-    /// be above the entry's own: an entry of term 3 that term 5 commits can be missing from the log of a leader
-    /// of term 4 that was cut off (seed 100205 of the profile lossy).
+    /// The lowest term in which a replica knew the entry to be committed, an upper bound of the term that committed it.
+    /// The entry's own term would be wrong here: an entry of term 3 that is committed in term 5 may be missing at a
+    /// partitioned leader of term 4 (seed 100205 of the profile lossy).
     in_term: Term,
 }
 
@@ -75,8 +75,8 @@ impl LeaderCompleteness {
         Ok(())
     }
 
-    /// From the first committed entry on that `log` has not, or has another one in its place, nothing counts as committed any
-    /// more. Returns the positions.
+    /// For unsafe recovery: forgets the first committed entry that `log` lacks, and all later entries. Returns their
+    /// indexes.
     pub(crate) fn give_up(&mut self, shard: ShardId, log: &Mirror) -> Vec<Index> {
         let newest = self.newest(shard);
         let is_missing = |index: &Index| {
@@ -95,7 +95,7 @@ impl LeaderCompleteness {
         given_up
     }
 
-    /// A replica leads in `term`; `index` is known to be committed.
+    /// Checks that the log of a leader of `term` holds the committed entry at `index`.
     pub(crate) fn leads(&self, at: At, term: Term, log: &Mirror, index: Index) -> Result<(), Violation> {
         let Some(Committed {
             entry: (committed, hash),

@@ -1,5 +1,8 @@
-//! Leases (rules L; Raft thesis, section 6.4.1): while a leader may answer reads alone, no other leads in a
-//! higher term, let alone holds a lease of its own.
+//! Oracle for leader leases (rules L; Raft thesis, section 6.4.1): while a leader holds a lease, no other replica of
+//! the shard leads in a higher term or holds a lease too.
+//!
+//! Whenever a leader's state changes, it is compared with the shard's other leaders at the same virtual instant, each
+//! on its own clock.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +12,7 @@ use quorate_storage::ShardId;
 use super::At;
 use crate::violation::Violation;
 
-/// How a replica stood when it was last looked at.
+/// The last observed state of a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Standing {
     pub(crate) term: Term,
@@ -17,7 +20,7 @@ pub(crate) struct Standing {
     pub(crate) lease: bool,
 }
 
-/// Every replica's.
+/// The last observed state of every replica.
 #[derive(Debug, Default)]
 pub(crate) struct Leases(BTreeMap<(ShardId, usize), Standing>);
 
@@ -30,8 +33,8 @@ impl Leases {
         self.0.retain(|(_, on), _| *on != node);
     }
 
-    /// A replica stands so now. Returns the nodes that may be in conflict with it: their leases must be looked at
-    /// now, by their own clocks, and given to [`Leases::check`].
+    /// Records a replica's state. Returns the nodes that may conflict with it. The caller must evaluate their leases on
+    /// their own clocks and pass them to [`Leases::check`].
     pub(crate) fn stands(&mut self, at: At, standing: Standing) -> Vec<usize> {
         let (node, shard) = at;
         self.0.insert((shard, node), standing);
@@ -45,7 +48,8 @@ impl Leases {
             .collect()
     }
 
-    /// L3: a leader with a lease has applied an entry of its term, and so all that earlier leaders have answered.
+    /// Checks that a leader with a lease has applied an entry of its own term, and thus everything that earlier leaders
+    /// acknowledged (L3).
     pub(crate) fn check_begun(at: At, term: Term, applied: Option<Term>) -> Result<(), Violation> {
         if applied.is_none_or(|applied| applied == term) {
             return Ok(());
@@ -54,7 +58,8 @@ impl Leases {
         Err(Violation::new("no lease before the term's first entry", detail))
     }
 
-    /// L3: a node that reads under a lease leads something. `replicas`: all of its own, before and after the turn.
+    /// Checks that a node which served a lease read leads some shard (L3). `replicas` are the node's replicas before
+    /// and after the turn.
     pub(crate) fn check_used(
         node: usize,
         mut replicas: impl Iterator<Item = Standing>,
@@ -66,7 +71,7 @@ impl Leases {
         Err(Violation::new("only a leader reads under a lease", detail))
     }
 
-    /// Two replicas of a shard at one moment.
+    /// Checks two replicas of a shard, observed at the same instant.
     pub(crate) fn check(shard: ShardId, a: (usize, Standing), b: (usize, Standing)) -> Result<(), Violation> {
         for ((holder, held), (other, theirs)) in [(a, b), (b, a)] {
             if held.leads && held.lease && theirs.leads && (theirs.lease || theirs.term > held.term) {

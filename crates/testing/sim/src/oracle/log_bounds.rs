@@ -1,9 +1,8 @@
-//! The log stays within its bounds (Log GC): while a replica keeps more bytes or more entries than it is
-//! configured to, and has applied some of them, entries must go from its front.
+//! Oracle for log compaction: while a replica's log exceeds its configured bytes or entries and part of it is applied,
+//! the log's base must keep advancing.
 //!
-//! The slack is a time, by the replica's own ticks: GC runs only now and then, and only up to what the engine
-//! has made durable, which a disk that works takes its time for. While a disk is slow or stalls, time does not
-//! count.
+//! Compaction runs periodically, and only up to what the engine has made durable, so the oracle allows a number of the
+//! replica's own ticks. Ticks do not count while the disk is slow or stalled.
 
 use std::collections::BTreeMap;
 
@@ -13,19 +12,19 @@ use quorate_store::{ReplicaStatus, StoreOptions, log_held_max};
 use super::At;
 use crate::violation::Violation;
 
-/// Since when a replica has kept too much.
+/// For how many ticks a log has been too large with the same base.
 #[derive(Debug, Default)]
 struct Excess {
     base: Index,
     ticks: u64,
 }
 
-/// Every replica's.
+/// The replicas whose logs are too large.
 #[derive(Debug, Default)]
 pub(crate) struct LogBounds(BTreeMap<At, Excess>);
 
 impl LogBounds {
-    /// A tick passed on a node whose disk works; `ticks_max`: how many may pass.
+    /// Counts a tick on a node with a healthy disk. Fails after `ticks_max` ticks without compaction.
     pub(crate) fn ticked(
         &mut self,
         node: usize,
@@ -70,12 +69,12 @@ impl LogBounds {
         Err(Violation::new("the log stays within its bounds", detail))
     }
 
-    /// The replica is not there any more.
+    /// Forgets a replica that no longer exists.
     pub(crate) fn gone(&mut self, at: At) {
         self.0.remove(&at);
     }
 
-    /// A process ended, or its disk does not work as it should.
+    /// Resets the counts of a node whose process ended or whose disk is unhealthy.
     pub(crate) fn excused(&mut self, node: usize) {
         self.0.retain(|(on, _), _| *on != node);
     }

@@ -1,8 +1,8 @@
-//! Log matching: if two logs contain an entry with the same index and term, then the logs are identical in all
-//! entries up through that index (Raft, section 5.3, figure 3).
+//! Oracle for Log Matching: if two logs contain an entry with the same index and term, they are identical up to that
+//! index (Raft, section 5.3, figure 3).
 //!
-//! Checked by its induction step: wherever an entry of that index and term stands, it carries the same, and the
-//! entry before it is of the same term.
+//! The oracle checks the induction step: all entries with the same index and term have the same payload, and their
+//! predecessors have the same term.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -11,7 +11,7 @@ use crate::violation::Violation;
 use quorate_raft::{Index, Term};
 use quorate_storage::ShardId;
 
-/// What every entry ever stored carried, and the term before it as far as known.
+/// For every entry ever stored: the hash of its payload, and its predecessor's term if known.
 #[derive(Debug, Default)]
 pub(crate) struct LogMatching(HashMap<(ShardId, Index, Term), (u64, Option<Term>)>);
 

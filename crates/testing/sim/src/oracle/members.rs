@@ -1,5 +1,6 @@
-//! Membership (rules M): a replica id stands for one replica on one store (M3), one that was erased never comes back
-//! (M4), and a replica that is made a voter has the shard's state (M1).
+//! Oracle for membership changes (rules M). From the replicas, tombstones and configuration changes that it sees, it
+//! checks that a replica id is only ever used on one store (M3), that an erased replica never comes back (M4), and that
+//! a replica has the shard's state before it becomes a voter (M1).
 
 use std::collections::BTreeMap;
 
@@ -14,12 +15,12 @@ use crate::violation::Violation;
 pub(crate) struct Members {
     seen: BTreeMap<(ShardId, ReplicaId), usize>,
     erased: BTreeMap<At, ReplicaId>,
-    /// Changes that were looked at.
+    /// For each shard, the index of the last configuration change that was checked.
     judged: BTreeMap<ShardId, Index>,
 }
 
 impl Members {
-    /// A replica is there.
+    /// Checks a replica that exists on a node.
     pub(crate) fn seen(&mut self, at: At, replica: ReplicaId) -> Result<(), Violation> {
         let first = *self.seen.entry((at.1, replica)).or_insert(at.0);
         if first != at.0 {
@@ -44,14 +45,14 @@ impl Members {
         }
     }
 
-    /// Its tombstone is durable.
+    /// Records a replica's tombstone.
     pub(crate) fn erased(&mut self, at: At, replica: ReplicaId) {
         let known = self.erased.entry(at).or_default();
         *known = replica.max(*known);
     }
 
-    /// A change was applied somewhere for the first time, as far as `has_state` is concerned: whether a node holds
-    /// something of the shard.
+    /// Checks a configuration change when it is first applied. `has_state` tells whether a node holds any state of the
+    /// shard.
     pub(crate) fn applied(
         &mut self,
         shard: ShardId,

@@ -1,5 +1,5 @@
-//! What each replica's log holds, as far as the properties need it: terms and hashes, kept up to date from what
-//! the replica gives to its log.
+//! The oracles' copy of each replica's log, reduced to terms and payload hashes. It is updated from the operations that
+//! the replica sends to its Raft log.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,10 +8,10 @@ use quorate_storage::ShardId;
 
 use crate::rng::{hash_bytes, mix};
 
-/// A replica of the simulation: node and shard.
+/// Identifies a replica by node index and shard.
 pub(crate) type At = (usize, ShardId);
 
-/// A hash of what an entry carries.
+/// A hash of an entry's payload.
 pub(crate) fn hash_of(entry: &Entry) -> u64 {
     match &entry.payload {
         Payload::Normal(data) => hash_bytes(data),
@@ -23,7 +23,7 @@ pub(crate) fn hash_of(entry: &Entry) -> u64 {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Mirror {
     base: Index,
-    /// Unknown where a process found a compacted log that is not known to be committed.
+    /// `None` if a process started with a compacted log whose base is not known to be committed.
     base_term: Option<Term>,
     entries: VecDeque<(Term, u64)>,
     /// The replica's term after its last turn.
@@ -71,7 +71,7 @@ impl Mirror {
         self.range(self.base.next(), self.last())
     }
 
-    /// The entries of `[first, last]` that are there.
+    /// The entries in `[first, last]` that the log holds.
     pub(crate) fn range(&self, first: Index, last: Index) -> impl Iterator<Item = (Index, Term, u64)> + '_ {
         (first.0..=last.0).filter_map(|i| self.get(Index(i)).map(|(term, hash)| (Index(i), term, hash)))
     }
@@ -98,7 +98,7 @@ impl Mirror {
     }
 }
 
-/// Every replica's.
+/// The logs of all replicas.
 #[derive(Debug, Default)]
 pub(crate) struct Mirrors(BTreeMap<At, Mirror>);
 

@@ -1,5 +1,5 @@
-//! What must hold after every step. One file per property; each is told only what changed, so that a check
-//! costs as little as the step itself.
+//! The oracles: safety invariants that are checked after every step, one per file. Each oracle is told only what
+//! changed, so a check costs about as much as the step. `observe` feeds them from the cluster.
 //!
 //! | property | paper | file |
 //! | --- | --- | --- |
@@ -81,7 +81,7 @@ use state_machine::StateMachine;
 use tolerance::Tolerance;
 use votes::Votes;
 
-/// All properties together, and the picture of the logs that they share.
+/// All oracles, and the copies of the logs that they share.
 #[derive(Default)]
 pub(crate) struct Oracles {
     mirrors: Mirrors,
@@ -106,7 +106,6 @@ pub(crate) struct Oracles {
 }
 
 impl Oracles {
-    /// A cluster begins.
     pub(crate) fn new(bootstrap: &Bootstrap, routes: &[ShardRoute]) -> Self {
         let mut oracles = Self::default();
         oracles.configs.begins(bootstrap);
@@ -129,7 +128,7 @@ impl Oracles {
         acknowledged.find(is_committed).unwrap_or_default()
     }
 
-    /// A process found this in its log when it started.
+    /// Checks the log and vote that a process recovered at startup.
     fn found<'a>(
         &mut self,
         at: At,
@@ -145,7 +144,7 @@ impl Oracles {
             .map(|(term, _)| term);
         let found = Mirror::new(status.log_base, base_term, entries);
         if status.rebuild.is_some() {
-            // It knows that it has lost something; what it vouches for from now on counts.
+            // The replica knows that it lost data. Only its future acknowledgements and votes count.
             self.durability.forget(at);
             self.votes.forget(at.1, status.replica);
         } else if let Some(before) = self.mirrors.get(at) {
@@ -162,7 +161,7 @@ impl Oracles {
         Ok(())
     }
 
-    /// What a turn gave to the log. Called before the turn's [`Oracles::status`].
+    /// Checks a log operation of a turn. Called before the turn's [`Oracles::status`].
     pub(crate) fn logged(&mut self, node: usize, op: &LogOp) -> Result<(), Violation> {
         match op {
             LogOp::Append { shard, entries } => {
@@ -197,8 +196,8 @@ impl Oracles {
         Ok(())
     }
 
-    /// What a turn sent. Called before the turn's [`Oracles::logged`]: what is acknowledged was given to the log
-    /// in an earlier turn.
+    /// Checks a message that a turn sent. Called before the turn's [`Oracles::logged`], because an acknowledgement
+    /// covers entries that were logged in an earlier turn.
     pub(crate) fn sent(&mut self, node: usize, message: &PeerMessage) -> Result<(), Violation> {
         let PeerMessage::Raft(envelope) = message else {
             return Ok(());
@@ -209,7 +208,7 @@ impl Oracles {
                 self.votes.cast(shard, message.from, message.term, message.to)
             }
             MessageBody::AppendResponse { index, reject: None } => {
-                // An answer of an earlier term speaks of entries that may be replaced by now.
+                // A response of an earlier term refers to entries that may have been replaced since.
                 if let Some(mirror) = self
                     .mirrors
                     .get((node, shard))
@@ -223,8 +222,8 @@ impl Oracles {
         }
     }
 
-    /// A shard that lost its majority goes on with what a replica's log holds (docs/adr/0006). What was committed and is not
-    /// there is taken for never committed; returns its positions.
+    /// For unsafe recovery (docs/adr/0006): a shard that lost its majority continues from this replica's log. Committed
+    /// entries that the log lacks are treated as never committed. Returns their indexes.
     pub(crate) fn give_up(&mut self, at: At) -> Vec<Index> {
         let nothing = Mirror::default();
         let log = self.mirrors.get(at).unwrap_or(&nothing);
@@ -236,14 +235,14 @@ impl Oracles {
         given_up
     }
 
-    /// As [`Oracles::give_up`], with nothing.
+    /// Like [`Oracles::give_up`], for a shard that continues with no entries at all.
     pub(crate) fn give_up_all(&mut self, shard: ShardId) {
         self.leader_completeness.give_up(shard, &Mirror::default());
         self.state_machine.give_up(shard, Index(0));
         self.shard_time.give_up(shard);
     }
 
-    /// A replica is not there any more: it was erased, or a crash undid its birth.
+    /// Forgets a replica that was erased, or whose creation was undone by a crash.
     pub(crate) fn gone(&mut self, at: At) {
         self.mirrors.remove(at);
         self.durability.forget(at);
@@ -254,11 +253,11 @@ impl Oracles {
         self.split_lease.gone(at);
     }
 
-    /// An entry was applied.
+    /// Checks an applied entry. Returns whether this is the first replica to apply it.
     fn applied(&mut self, cluster: &Cluster, at: At, entry: &Entry) -> Result<bool, Violation> {
         if let Payload::ConfChange(change) = &entry.payload {
             let mirrors = &self.mirrors;
-            // Damage may take the state between the proposal of a change and its commit.
+            // Disk damage may destroy the state between the proposal of a change and its commit.
             let has_state = |node: usize, replica| {
                 let mirror = mirrors.get((node, at.1));
                 mirror.is_some_and(|mirror| mirror.last() > Index(0))
@@ -283,7 +282,7 @@ impl Oracles {
         self.leader_completeness
             .commit(at.1, index, term, hash, in_term)?;
         let in_term = self.leader_completeness.committed_in(at.1, index);
-        // Those that lead already must have it as well.
+        // The current leaders must have the entry as well.
         for (node, lead_term) in self.election_safety.leading(at.1) {
             if let Some(mirror) = self
                 .mirrors
@@ -297,7 +296,7 @@ impl Oracles {
         Ok(())
     }
 
-    /// How a replica stands after a turn; `before`: after the one before, in the same life.
+    /// Checks a replica's status after a turn. `before` is its previous status in the same process.
     pub(crate) fn status(
         &mut self,
         node: usize,
@@ -330,7 +329,8 @@ impl Oracles {
             }
         }
         if leads && !led {
-            // A candidate's own vote counts once it is durable, which winning shows; asking for votes does not.
+            // A candidate's vote for itself only counts once it is durable. Winning proves that, but requesting votes
+            // does not.
             self.votes
                 .cast(status.shard, status.replica, status.term, status.replica)?;
         }
@@ -349,7 +349,7 @@ impl Oracles {
         self.election_safety.count()
     }
 
-    /// A process ended.
+    /// Forgets the volatile state of a process that ended.
     pub(crate) fn stopped(&mut self, node: usize) {
         self.election_safety.stopped(node);
         self.leases.stopped(node);

@@ -1,5 +1,6 @@
-//! What the controller's leader has heard of the cluster: nothing that it has not heard itself in this term, and of each shard
-//! what it knows never goes back.
+//! Oracle for the shard map, which the controller's leader builds in memory from heartbeats. The map is sampled at
+//! every tick. It must only hold reports received in the leader's current term, and a shard's epoch and term must never
+//! decrease.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use crate::violation::Violation;
 const OWN: &str = "the controller's leader knows only what it heard in its term";
 const ONWARD: &str = "the shard map never goes back";
 
-/// Epoch and term of what is known of a shard: version, membership changes, term.
+/// The version, `conf_ver` and term of a shard's row in the map.
 type Age = (u64, u64, Term);
 
 /// A node that leads the controller.
@@ -23,14 +24,14 @@ struct Lead {
     known: BTreeMap<ShardId, Age>,
 }
 
-/// What is remembered of each node that leads the controller.
+/// The nodes that lead the controller.
 #[derive(Default, Debug)]
 pub(crate) struct Overviews {
     leads: BTreeMap<usize, Lead>,
 }
 
 impl Overviews {
-    /// After a turn: the term in which a node leads the controller, if it does, and its monotonic time.
+    /// Records, after a turn, the term in which a node leads the controller, if any, and its monotonic time.
     pub(crate) fn leads(&mut self, node: usize, term: Option<Term>, mono_us: u64) {
         match term {
             None => {
@@ -48,7 +49,7 @@ impl Overviews {
         }
     }
 
-    /// What it knows now, by its monotonic time.
+    /// Checks a node's shard map at its monotonic time `mono_us`.
     pub(crate) fn check(&mut self, node: usize, mono_us: u64, rows: &[ShardRow]) -> Result<(), Violation> {
         let Some(lead) = self.leads.get_mut(&node) else {
             return Ok(());

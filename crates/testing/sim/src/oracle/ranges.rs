@@ -1,5 +1,6 @@
-//! Every slot is in exactly one shard: the newest ranges of all shards meet without a gap and without an overlap at
-//! every moment, since a split shows both halves at once; and a version of a shard stands for one range.
+//! Oracle: every slot is in exactly one shard. The newest ranges that replicas report must have no gap and no overlap
+//! at any moment, since a split creates both halves at once. All replicas must report the same range for a version of a
+//! shard.
 
 use std::collections::BTreeMap;
 
@@ -20,16 +21,16 @@ pub(crate) struct Ranges {
 }
 
 impl Ranges {
-    /// The range that a shard begins with, which may be told before any store that holds it has said so.
+    /// Records a shard's initial range, before any replica has reported it.
     pub(crate) fn begins(&mut self, shard: ShardId, version: u64, span: &Span) {
         self.by_version.insert((shard, version), span.clone());
         self.newest.insert(shard, (version, span.clone()));
     }
 
-    /// How a replica stands.
+    /// Checks and records the range that a replica reports.
     pub(crate) fn seen(&mut self, node: usize, status: &ReplicaStatus) -> Result<(), Violation> {
         let (shard, version, span) = (status.shard, status.version, &status.span);
-        // One without a state, and the controller's shard, have none.
+        // An uninitialized replica and the controller's shard have no range.
         if span.start() == span.end() {
             return Ok(());
         }
@@ -63,13 +64,13 @@ impl Ranges {
         all
     }
 
-    /// The span of a shard; empty if it is not known or the controller's.
+    /// The span of a shard. Empty for an unknown shard and for the controller's.
     pub(crate) fn of(&self, shard: u64) -> Span {
         let newest = self.newest.get(&ShardId(shard));
         newest.map_or(Span::NONE, |(_, span)| span.clone())
     }
 
-    /// A turn is over.
+    /// Checks for gaps and overlaps at the end of a turn, if any range changed.
     pub(crate) fn check(&mut self) -> Result<(), Violation> {
         if !std::mem::take(&mut self.is_news) {
             return Ok(());

@@ -1,5 +1,8 @@
-//! During a rolling upgrade no node gets a message or an entry that its release does not know, and the cluster switches
-//! only to a version that all its stores know. A real node would stop at either.
+//! Oracle for rolling upgrades: no node receives a message or entry that its release cannot decode, and the cluster
+//! only switches to a version that all its stores support. A real node would stop in either case.
+//!
+//! All simulated nodes run the same code, so the oracle compares the version that each message needs with the release
+//! assigned to its receiver.
 
 use quorate_proto::{
     CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature, ForwardBody, Outcome, PeerMessage, PubSubMessage,
@@ -12,7 +15,7 @@ use crate::violation::Violation;
 
 const KNOWN: &str = "a node gets only what its release knows";
 
-/// A process had a turn.
+/// Checks the messages that a turn sent, and the sender's cluster version.
 pub(super) fn check(cluster: &mut Cluster, node: usize, turn: &Turn) -> Result<(), Violation> {
     let Some(upgrade) = &cluster.sim.plan.upgrade else {
         return Ok(());

@@ -1,4 +1,5 @@
-//! A shard's time never goes back (T1), although a new leader may stamp entries before it knows the newest stamp.
+//! Oracle: a shard's time, the highest timestamp among its applied entries, never decreases (T1). This must hold even
+//! though a new leader may stamp entries before it knows the highest timestamp.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +12,8 @@ use crate::violation::Violation;
 pub(crate) struct ShardTime(BTreeMap<ShardId, u64>);
 
 impl ShardTime {
-    /// An entry was applied for the first time. `time_ms` tells the replica's time since, if it can. That is expensive, so it
-    /// is asked only after a stamp that is older than one before.
+    /// Checks an entry when it is first applied. `time_ms` reads the replica's time afterwards, if possible. That is
+    /// expensive, so it is only called for an entry whose stamp is older than an earlier one.
     pub(crate) fn applied(
         &mut self,
         shard: ShardId,
@@ -29,7 +30,7 @@ impl ShardTime {
         Ok(())
     }
 
-    /// Entries were given up with those who had applied them.
+    /// Forgets a shard's time after an unsafe recovery dropped applied entries.
     pub(crate) fn give_up(&mut self, shard: ShardId) {
         self.0.remove(&shard);
     }

@@ -1,5 +1,5 @@
-//! A leader has no lease from proposing a split until it has applied it (rule L3): the new shard may be led, and
-//! written, elsewhere by then.
+//! Oracle: a leader holds no lease between proposing a split and applying it (L3), because the new shard may already
+//! accept writes on another node.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +9,12 @@ use quorate_store::ReplicaStatus;
 use super::At;
 use crate::violation::Violation;
 
-/// The last split that each replica gave to its log.
+/// The term and index of the last split in each replica's log.
 #[derive(Debug, Default)]
 pub(crate) struct SplitLease(BTreeMap<At, (Term, Index)>);
 
 impl SplitLease {
-    /// Entries were given to the log.
+    /// Records the last split among appended entries.
     pub(crate) fn appended(&mut self, at: At, entries: &[Entry]) {
         let is_split =
             |entry: &&Entry| matches!(&entry.payload, Payload::Normal(data) if quorate_proto::is_split(data));
@@ -23,7 +23,7 @@ impl SplitLease {
         }
     }
 
-    /// How a replica stands after a turn.
+    /// Checks a replica's status after a turn.
     pub(crate) fn seen(&self, at: At, status: &ReplicaStatus) -> Result<(), Violation> {
         let Some((term, index)) = self.0.get(&at) else {
             return Ok(());
@@ -40,7 +40,7 @@ impl SplitLease {
         Err(Violation::new("no lease while a split is under way", detail))
     }
 
-    /// The replica is not there any more.
+    /// Forgets a replica that no longer exists.
     pub(crate) fn gone(&mut self, at: At) {
         self.0.remove(&at);
     }

@@ -1,6 +1,7 @@
-//! State machine safety: if a server has applied a log entry at a given index to its state machine, no other
-//! server will ever apply a different log entry for the same index (Raft, section 5.4.3, figure 3); and what it
-//! amounts to is the same everywhere: equal positions have equal digests.
+//! Oracle for State Machine Safety: no two replicas apply different entries at the same index (Raft, section 5.4.3,
+//! figure 3).
+//!
+//! It also checks that applying is deterministic: replicas at the same applied index have the same content digest.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -11,7 +12,7 @@ use quorate_storage::ShardId;
 use super::At;
 use crate::violation::Violation;
 
-/// What was applied, and what it made.
+/// The first entry and the first digest seen at each index.
 #[derive(Debug, Default)]
 pub(crate) struct StateMachine {
     applied: HashMap<(ShardId, Index), (Term, u64)>,
@@ -19,7 +20,7 @@ pub(crate) struct StateMachine {
 }
 
 impl StateMachine {
-    /// Whether it is the first replica that applied the entry.
+    /// Checks an applied entry. Returns whether this is the first replica to apply it.
     pub(crate) fn applied(&mut self, at: At, index: Index, term: Term, hash: u64) -> Result<bool, Violation> {
         let first = match self.applied.entry((at.1, index)) {
             Entry::Vacant(entry) => {
@@ -40,7 +41,7 @@ impl StateMachine {
         Err(Violation::new("state machine safety", detail))
     }
 
-    /// What was applied from `first` on was given up with those who had applied it.
+    /// Forgets the entries from `first` on, which an unsafe recovery dropped.
     pub(crate) fn give_up(&mut self, shard: ShardId, first: Index) {
         let is_kept = |(of, index): &(ShardId, Index)| *of != shard || *index < first;
         self.applied.retain(|place, _| is_kept(place));
@@ -52,7 +53,7 @@ impl StateMachine {
         self.digests.contains_key(&(shard, applied))
     }
 
-    /// A replica's content at a position.
+    /// Checks the digest of a replica's content at an applied index.
     pub(crate) fn digest(&mut self, at: At, applied: Index, digest: u64) -> Result<(), Violation> {
         let (first, node) = *self.digests.entry((at.1, applied)).or_insert((digest, at.0));
         if first == digest {

@@ -1,13 +1,18 @@
-//! The rows of a replica fit together. Equal digests cannot tell: a mistake in a command is the same on every replica.
+//! Oracle: the rows in a replica's state engine are consistent with each other. Comparing digests cannot show this,
+//! because a bug in a command has the same effect on every replica.
 //!
-//! - A collection that is spread has as many rows as its key says.
-//! - A tree is ordered, balanced and rightly counted, as [`kv::check_tree`] tells.
-//! - Every element, and every key of a database from 1 on, lies under a generation that lives or is marked as gone.
-//! - No generation has two uses in a slot, and none is above the shard's count.
-//! - Every chunk lies within its string, and a shard that counts as converted has no key in an old form.
-//! - The earliest deadline of each key and its fields is in the expiry index.
+//! A *generation* is the id under which the rows of one collection, chunked string or database are stored. A full scan
+//! checks:
 //!
-//! Other rows are read as docs/internals/formats-engine.md draws them, not by the code that writes them.
+//! - A collection that is stored in several rows has as many rows as its key says.
+//! - A tree is ordered, balanced and correctly counted, according to [`kv::check_tree`].
+//! - Every element, and every key outside database 0, has a generation that is live or awaits garbage collection.
+//! - No generation is used twice in a slot, or is above the shard's counter.
+//! - Every chunk is within its string, and a shard that is marked as converted has no key in an old encoding.
+//! - The earliest expiry time of each key and its fields is in the expiry index.
+//!
+//! Apart from trees, rows are decoded as docs/internals/formats-engine.md specifies, independently of the code that
+//! writes them.
 
 use std::collections::BTreeMap;
 
@@ -17,25 +22,25 @@ use quorate_store::kv::{self, Kind, Spaces, Stored, database_ranges};
 
 use crate::violation::Violation;
 
-/// Kind and space, with which every row begins.
+/// The length of the prefix of every row key: kind and space.
 const HEADER: usize = 5;
-/// Databases that were never flushed have the generations from this one on, which are not counted.
+/// The first of the reserved generations of databases that were never flushed. The shard's counter does not cover them.
 const UNCOUNTED: u64 = u64::MAX - (kv::DATABASES as u64 - 1);
-/// The texts of scripts lie like one more database.
+/// The generation of script sources, which are stored like an extra database.
 const SCRIPTS: u64 = UNCOUNTED - 1;
-/// They stand for databases of other shards, so no row may lie under them.
+/// Placeholders for databases that are stored in other shards. No row may use them.
 const ELSEWHERE: [u64; 2] = [u64::MAX - 33, u64::MAX - 34];
 
 const CHUNK_BYTES: u64 = 16 << 10;
 
-/// The slot, or none in the databases from 1 on.
+/// The slot of a row, or `None` outside database 0.
 type Place = Option<u16>;
 
 #[derive(Debug)]
 enum Use {
-    /// With the rows that its key counts, and those that were found.
+    /// The number of rows that the collection's key claims, and the number found.
     Collection(u64, u64),
-    /// With its length.
+    /// The length of a chunked string.
     String(u64),
     Database,
     Gone,
@@ -50,7 +55,7 @@ struct Survey<'a> {
     uses: BTreeMap<(Place, u64), Use>,
 }
 
-/// Checks a replica's rows. Returns how many collections are spread.
+/// Checks a replica's rows. Returns how many collections are stored in several rows.
 pub(super) fn check(view: &dyn View, spaces: Spaces) -> Result<u64, Violation> {
     let mut survey = Survey {
         view,
@@ -183,7 +188,7 @@ impl Survey<'_> {
         self.collection(place, stored.kind, &stored.payload)
     }
 
-    /// Whether a key lies in a database that clients can select.
+    /// Whether a key is in a database that clients can select.
     fn is_of_clients(&self, row: &[u8]) -> Result<bool, Violation> {
         if place_of(row)?.is_some() {
             return Ok(true);
@@ -197,7 +202,7 @@ impl Survey<'_> {
             return Ok(());
         }
         let number = |nth| number(payload, nth);
-        // Long members with equal hashes would share a row; no client here has such.
+        // Long members with equal hashes would share a row, but no simulated client has any.
         let rows = match kind {
             Kind::List => number(4)?.wrapping_sub(number(3)?),
             Kind::SortedSet => {
@@ -265,7 +270,7 @@ fn orphan(row: &[u8]) -> Violation {
     Violation::new("every row has an owner", detail)
 }
 
-/// The kinds of rows of database 0 are small letters.
+/// Rows of database 0 have a lowercase kind byte, and only they have a slot.
 fn place_of(row: &[u8]) -> Result<Place, Violation> {
     let slot = u16::from_be_bytes(field(row, HEADER)?);
     Ok(row[0].is_ascii_lowercase().then_some(slot))
@@ -276,7 +281,7 @@ fn generation_of(row: &[u8]) -> Result<u64, Violation> {
     field(row, at).map(u64::from_be_bytes)
 }
 
-/// One of the numbers behind the first byte of a collection.
+/// The `nth` number after the first byte of a collection's payload.
 fn number(payload: &[u8], nth: usize) -> Result<u64, Violation> {
     field(payload, 1 + 8 * nth).map(u64::from_le_bytes)
 }

@@ -1,6 +1,6 @@
-//! What the schedulers do by themselves makes no shard less safe, at no moment: it tolerates as many failures as before, no
-//! replica more has to be there for it, and an only copy does not go where it is as alone. Whatever an operator has asked for
-//! may.
+//! Oracle: automatic scheduling never reduces a shard's fault tolerance. At each change of voters, the shard must
+//! tolerate as many failures as before, its quorum must not grow without a gain, and a sole replica must not just move
+//! to another store. Changes that an operator asked for are exempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,13 +11,13 @@ use quorate_storage::{ShardId, StoreId};
 /// The voters of each shard.
 #[derive(Debug, Default)]
 pub(crate) struct Tolerance {
-    /// Of the newest configuration that was seen and is not joint, with its number.
+    /// The `conf_ver` and voters of each shard's newest non-joint configuration.
     voters: BTreeMap<ShardId, (u64, BTreeSet<StoreId>)>,
     /// Shards whose replicas an operator has chosen.
     wished: BTreeSet<ShardId>,
     /// Stores that an operator has drained at some time.
     drained: BTreeSet<StoreId>,
-    /// An operator has changed groups.
+    /// Whether an operator has changed the groups.
     is_regrouped: bool,
 }
 
@@ -27,12 +27,12 @@ fn tolerated(voters: usize) -> usize {
 }
 
 impl Tolerance {
-    /// An operator chooses who holds a shard.
+    /// Records that an operator chose a shard's replicas.
     pub(crate) fn wished(&mut self, shard: ShardId) {
         self.wished.insert(shard);
     }
 
-    /// An operator asks the controller for something.
+    /// Records an operator's command to the controller.
     pub(crate) fn asked(&mut self, command: &ControlCommand) {
         match command {
             ControlCommand::SetStore { store, .. } => _ = self.drained.insert(*store),
@@ -41,7 +41,7 @@ impl Tolerance {
         }
     }
 
-    /// A configuration that is not joint, with its number. The shard is to have `full` replicas.
+    /// Checks a non-joint configuration. `full` is the shard's replication factor.
     pub(crate) fn seen(
         &mut self,
         shard: ShardId,

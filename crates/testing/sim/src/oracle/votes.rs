@@ -1,6 +1,8 @@
-//! One vote per term: a member gives at most one vote in a term (Raft, section 5.2), whatever crashes lie
-//! between. Election safety rests on it. So a vote that was given is durable: a process knows it when it starts, or
-//! a later term, even if it is not asked again.
+//! Oracle: a replica votes at most once per term, even across crashes (Raft, section 5.2). Election Safety depends on
+//! this.
+//!
+//! A second vote needs a second candidate at the right moment, so the oracle also checks durability directly: a
+//! restarted process must have its last vote or a later term.
 
 use std::collections::HashMap;
 
@@ -8,7 +10,7 @@ use crate::violation::Violation;
 use quorate_raft::{ReplicaId, Term};
 use quorate_storage::ShardId;
 
-/// Every vote.
+/// All votes cast, and each replica's latest vote.
 #[derive(Debug, Default)]
 pub(crate) struct Votes {
     all: HashMap<(ShardId, ReplicaId, Term), ReplicaId>,
@@ -34,12 +36,13 @@ impl Votes {
         Ok(())
     }
 
-    /// A replica lost its log, and knows it: it gives no votes until its term is past what it may have lost (P3).
+    /// Forgets the vote of a replica that knows that it lost its log. It will not vote until its term is past any that
+    /// it may have lost (P3).
     pub(crate) fn forget(&mut self, shard: ShardId, voter: ReplicaId) {
         self.newest.remove(&(shard, voter));
     }
 
-    /// A process started and knows this term and vote of a replica's.
+    /// Checks the term and vote that a replica recovered at startup.
     pub(crate) fn restarted(
         &self,
         shard: ShardId,

@@ -1,4 +1,5 @@
-//! What the oracles are shown: what each turn of a process did, and now and then the whole of a replica.
+//! Feeds the oracles from the cluster: with the effects of every turn (one iteration of a node's event loop), and with
+//! occasional full scans of a replica.
 
 use quorate_proto::{Command, PeerMessage, Service};
 use quorate_raft::{Entry, Index, Payload, Role};
@@ -16,14 +17,15 @@ use crate::plan::{Fault, Plan};
 use crate::violation::Violation;
 use crate::workload::Workload;
 
-/// Ticks after which log GC must have done something, on a disk that needs no time.
+/// Ticks within which log compaction must make progress, not counting disk latency.
 const GC_TICKS_MAX: u64 = 40;
 
 impl Oracles {
-    /// A process has started.
+    /// Checks what a process recovered at startup.
     pub(crate) fn started(&mut self, cluster: &Cluster, node: usize) -> Result<(), Violation> {
         let state = &cluster.nodes[node];
-        // What an impostor holds says nothing of the replicas that are watched.
+        // An impostor (a process with an empty disk that claims an existing store's id) holds none of the observed
+        // replicas.
         let Some(process) = state.process.as_ref().filter(|_| !state.is_impostor()) else {
             return Ok(());
         };
@@ -58,7 +60,7 @@ impl Oracles {
         Ok(())
     }
 
-    /// A process had a turn. What the logs tell about the clients' writes is told to `workload`.
+    /// Checks the effects of a turn, and tells `workload` which entries were applied.
     pub(crate) fn turned(
         &mut self,
         cluster: &mut Cluster,
@@ -82,7 +84,7 @@ impl Oracles {
         releases::check(cluster, node, turn)?;
         let decided = self.entries_applied(cluster, workload, node, turn)?;
         if turn.stop.is_some() {
-            // It died of this turn; the controller's state is looked at when another replica applies the entry.
+            // The process died in this turn. The controller's state is checked when another replica applies the entry.
             self.configs.missed = decided.or(self.configs.missed);
             return self.check_abstention(cluster, node, turn);
         }
@@ -94,7 +96,8 @@ impl Oracles {
         self.check_abstention(cluster, node, turn)
     }
 
-    /// A rebuild begins only with a process or a replica, so one that goes on after the turn went on all through it.
+    /// Checks the votes sent in a turn. A rebuild only begins when a process or replica is created, so a replica that
+    /// is rebuilding after the turn was rebuilding throughout.
     fn check_abstention(&mut self, cluster: &Cluster, node: usize, turn: &Turn) -> Result<(), Violation> {
         for (_, message) in &turn.sends {
             let PeerMessage::Raft(envelope) = message else {
@@ -114,7 +117,8 @@ impl Oracles {
         Ok(())
     }
 
-    /// Returns the last entry that may change what the controller has decided.
+    /// Checks the entries applied in a turn. Returns the index of the last one that may have changed the controller's
+    /// configs.
     fn entries_applied(
         &mut self,
         cluster: &mut Cluster,
@@ -140,15 +144,15 @@ impl Oracles {
                     (applied.index >= entry.index).then_some(applied.stamp_ms)
                 })?;
             }
-            // What shard 0 holds is not the clients', and it is emptied now and then. Transactions over shards are
-            // judged without the logs.
+            // The workload's checkers ignore shard 0, which is flushed now and then. Cross-shard transactions are
+            // checked without the logs.
             if is_first && *shard != CONTROLLER && cluster.sim.plan.transactions.is_none() {
                 workload.applied(cluster.sim.now_us, *shard, entry);
             }
             if (is_first || self.configs.missed == Some(entry.index)) && decides(*shard, entry) {
                 decided = Some(entry.index);
             }
-            // It may have answered before it stepped down or died.
+            // The leader may have answered before it stepped down or died in this turn.
             let before = cluster.replica(node, shard.0);
             if before.is_some_and(|replica| replica.role == Role::Leader) {
                 workload.led(cluster.sim.now_us, *shard, entry.index);
@@ -157,7 +161,7 @@ impl Oracles {
         Ok(decided)
     }
 
-    /// Looks at the replicas of a node that a turn has changed.
+    /// Checks the replicas of a node that a turn has changed.
     fn replicas_changed(
         &mut self,
         cluster: &mut Cluster,
@@ -230,12 +234,12 @@ impl Oracles {
             });
             format!("n{} turn: {}", node + 1, shards.collect::<Vec<_>>().join("; "))
         });
-        // Until then, the new shard of a split may be on its way to another worker.
+        // While the process is not settled, the new shard of a split may be on its way to another worker.
         if process.is_settled() {
             for replica in &now {
                 self.ranges.seen(node, replica)?;
             }
-            // A snapshot from another node may show the old shard after a split that this other node has yet to show.
+            // A snapshot may show the parent of a split before the sending node has reported the child.
             let mut processes = cluster.nodes.iter().filter_map(|node| node.process.as_ref());
             if processes.all(|process| process.is_settled()) {
                 self.ranges.check()?;
@@ -252,7 +256,7 @@ impl Oracles {
         Ok(())
     }
 
-    /// The members of a shard have changed.
+    /// Checks a shard's fault tolerance after its members changed.
     fn check_tolerance(
         &mut self,
         plan: &Plan,
@@ -270,8 +274,8 @@ impl Oracles {
         self.tolerance.seen(shard, conf_ver, voters, full.into())
     }
 
-    /// Looks at the leases that may be in conflict with how a replica stands now, each by its own clock. One that
-    /// stands as it did was looked at then; the other gets a lease, or a term to lead, only by a turn of its own.
+    /// Checks the leases that may conflict with a replica's new state, each on its own node's clock. Unchanged replicas
+    /// need no check, because a replica only gains a lease or leadership in a turn of its own.
     fn check_lease(
         &mut self,
         cluster: &Cluster,
@@ -294,13 +298,13 @@ impl Oracles {
         Ok(())
     }
 
-    /// The controller's state on a node, which may have decided something.
+    /// Checks the controller's state on a node that has just applied a command.
     pub(crate) fn check_decided(&mut self, cluster: &mut Cluster, node: usize) -> Result<(), Violation> {
         let Some(controller) = cluster.controller_on(node) else {
             let detail = format!("on node {}", node + 1);
             return Err(Violation::new("the controller's rows can be read", detail));
         };
-        // A store may be told to drain before it has registered, and nothing may be decided after that.
+        // A store may be told to drain before it has registered, and no further command may follow.
         for node in &mut cluster.nodes {
             let store = node.identity.store;
             if !controller.stores().contains_key(&store) {
@@ -312,7 +316,7 @@ impl Oracles {
             if let Some(node) = cluster.nodes.get_mut(node_of(store)) {
                 node.service = node.service.and(Some(service));
             }
-            // By hand a replica may be put there meanwhile.
+            // With manual membership changes, a replica may have been added to the store in the meantime.
             if service != Service::Removed || cluster.sim.plan.uses(Fault::Members) {
                 continue;
             }
@@ -325,7 +329,7 @@ impl Oracles {
         Ok(())
     }
 
-    /// What is checked once per tick of a node.
+    /// The checks that run once per tick of a node.
     pub(crate) fn ticked(&mut self, cluster: &mut Cluster, node: usize) -> Result<(), Violation> {
         let state = &cluster.nodes[node];
         if state.is_impostor() {
@@ -350,7 +354,7 @@ impl Oracles {
         Ok(())
     }
 
-    /// Compares a replica's content and log with what is known: reads all of it.
+    /// Reads the whole content and log of a random replica of a node, and checks them.
     fn sample(&mut self, cluster: &mut Cluster, node: usize) -> Result<(), Violation> {
         let nth = cluster.sim.rng.below(cluster.shards().len() as u64);
         let shard = ShardId(cluster.shards()[nth as usize]);
@@ -368,7 +372,7 @@ impl Oracles {
             return Ok(());
         }
         let mirror: Vec<_> = self.mirrors.entry((node, shard)).iter().collect();
-        // What the store forgets goes to the log with its next write.
+        // The store drops compacted entries from memory at once, but only tells the log with its next write.
         let kept = mirror.len().saturating_sub(entries.len());
         if mirror[kept..] != entries {
             let detail = format!(
@@ -380,7 +384,8 @@ impl Oracles {
         Ok(())
     }
 
-    /// Digests a replica and compares it with others at the same position. Returns that and the digest.
+    /// Compares a replica's digest with those of other replicas at the same applied index. Returns the index and the
+    /// digest.
     pub(crate) fn check_content(
         &mut self,
         cluster: &mut Cluster,
@@ -399,7 +404,7 @@ impl Oracles {
         };
         cluster.nodes[node].session_totals(shard)?;
         cluster.sim.counts.digests += 1;
-        // Later replicas at this position must have the same digest, and so the same rows.
+        // One scan per index is enough: later replicas must have the same digest, and so the same rows.
         if !self.state_machine.has_digest(shard, applied.index)
             && let Some(of) = process.store_of(shard).descriptor(shard)
         {
@@ -418,7 +423,7 @@ impl Oracles {
     }
 }
 
-/// P7, X-04: an impostor serves no requests, so none of its clients' is done.
+/// Checks that an impostor completes no client request (P7, X-04).
 fn check_impostor(node: usize, turn: &Turn) -> Result<(), Violation> {
     let mut replies = turn.replies.iter();
     match replies.find(|(_, outcome)| matches!(outcome, ClientOutcome::Done(_))) {
@@ -430,7 +435,7 @@ fn check_impostor(node: usize, turn: &Turn) -> Result<(), Violation> {
     }
 }
 
-/// M1: a leader that proposes to leave a joint configuration is a voter of its incoming half.
+/// Checks that a leader which proposes to leave a joint configuration is a voter of the incoming configuration (M1).
 fn check_leaving(process: &Process, node: usize, log: &[LogOp]) -> Result<(), Violation> {
     for op in log {
         let LogOp::Append { shard, entries } = op else {
@@ -457,7 +462,7 @@ fn check_leaving(process: &Process, node: usize, log: &[LogOp]) -> Result<(), Vi
     Ok(())
 }
 
-/// The same replica at another time.
+/// Finds the status of the same replica in a list taken at another time.
 fn same_replica<'a>(among: &'a [ReplicaStatus], replica: &ReplicaStatus) -> Option<&'a ReplicaStatus> {
     let is_it = |other: &&ReplicaStatus| (other.shard, other.replica) == (replica.shard, replica.replica);
     among.iter().find(is_it)

@@ -1,9 +1,9 @@
-//! Snapshot isolation (Berenson et al., "A Critique of ANSI SQL Isolation Levels", 1995, section 4.2), judged by what clients
-//! have asked and were told. It knows nothing of locks, logs or shards.
+//! A black-box checker for snapshot isolation (Berenson et al., "A Critique of ANSI SQL Isolation Levels", 1995,
+//! section 4.2). It only uses the clients' requests and answers, and knows nothing of locks, logs or shards.
 //!
-//! Every transaction that writes also writes a receipt, a key of its own. The receipts that exist in the end say which
-//! transactions have committed. From those follows what every snapshot must hold, so a transaction that is visible in part
-//! makes some read wrong.
+//! Every writing transaction also writes a *receipt*, a key of its own. The receipts that exist at the end show which
+//! transactions committed. That determines the content of every snapshot, so a partly visible transaction makes some
+//! read wrong.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,14 +19,14 @@ pub(super) type Writes = BTreeMap<Bytes, Option<Bytes>>;
 /// A transaction, as its client knows it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Record {
-    /// Before it asked for its timestamp.
+    /// A time before the transaction asked for its timestamp.
     pub(super) begun_us: u64,
     pub(super) snapshot_ts: u64,
     pub(super) reads: Vec<Read>,
     pub(super) writes: Writes,
-    /// The keys that it has written or locked.
+    /// The keys that the transaction wrote or locked.
     pub(super) claimed: BTreeSet<Bytes>,
-    /// That with which it has tried to commit.
+    /// The timestamp with which the transaction tried to commit.
     pub(super) commit_ts: Option<u64>,
     pub(super) told: Told,
 }
@@ -49,7 +49,7 @@ pub(super) enum Told {
     Unknown,
 }
 
-/// Transactions and receipts are named by the timestamp of the start.
+/// Checks all transactions. Transactions and receipts are identified by their start timestamp.
 pub(super) fn judge(all: &BTreeMap<u64, Record>, receipts: &BTreeSet<u64>) -> Result<(), Violation> {
     let committed = committed(all, receipts)?;
     first_committer_wins(&committed)?;
@@ -63,7 +63,7 @@ pub(super) fn judge(all: &BTreeMap<u64, Record>, receipts: &BTreeSet<u64>) -> Re
     Ok(())
 }
 
-/// By the timestamp of the commit.
+/// The committed transactions, by commit timestamp.
 type Committed<'a> = BTreeMap<u64, &'a Record>;
 
 fn committed<'a>(

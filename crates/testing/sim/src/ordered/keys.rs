@@ -1,11 +1,11 @@
-//! The keys that clients contend for, and ranges of them.
+//! The keys that the clients of ordered keys contend for, and random ranges over them.
 
 use bytes::Bytes;
 use quorate_client_core::ordered::Range;
 
 use crate::rng::Rng;
 
-/// Sorted. Some begin with others, or end where the encoding of keys begins a new group.
+/// Sorted. Some are prefixes of others, or end at a group boundary of the key encoding.
 pub(super) const KEYS: [&[u8]; 12] = [
     b"",
     b"a",
@@ -75,7 +75,7 @@ impl Wanted {
         if self.is_reverse { range.reversed() } else { range }
     }
 
-    /// Those of the [`KEYS`] that it may find, in its order.
+    /// The [`KEYS`] in the range, in scan order.
     pub(super) fn candidates(&self) -> Vec<Bytes> {
         let mut keys = Vec::from_iter(
             KEYS.into_iter()

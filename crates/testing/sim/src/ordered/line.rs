@@ -1,5 +1,5 @@
-//! A client's way to the cluster. On it, steps of transactions are held up, arrive again much later, or are the last that
-//! the cluster hears of their client.
+//! The simulated connection under the transaction client. It injects client-side faults: a transaction's steps are
+//! delayed, duplicated much later, or followed by the client's crash.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -25,7 +25,7 @@ use crate::rng::Rng;
 
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// What a program wants of the simulator.
+/// What a client program asks the simulator to do.
 pub(super) enum Wish {
     Sleep {
         us: u64,
@@ -42,15 +42,15 @@ pub(super) enum Wish {
 pub(super) struct Shared {
     pub(super) now_us: u64,
     pub(super) is_healing: bool,
-    /// For the program that is being resumed.
+    /// The result for the program that is being resumed.
     pub(super) outcome: Option<ClientOutcome>,
     pub(super) wishes: Vec<Wish>,
-    /// By the timestamp of the start.
+    /// By start timestamp.
     pub(super) transactions: BTreeMap<u64, Record>,
     pub(super) raw: History,
     /// The highest safe point that a client has asked for.
     pub(super) released_ts: u64,
-    /// The snapshots that were ever to be held.
+    /// The timestamps of all snapshots that a client has tried to hold.
     pub(super) holds: Vec<u64>,
     pub(super) counts: OrderedCounts,
     rng: Rng,
@@ -59,8 +59,8 @@ pub(super) struct Shared {
 #[derive(Clone)]
 pub(super) struct Line {
     shared: Arc<Mutex<Shared>>,
-    /// Whether it is cut for good; `None` if it cannot be. To the cluster that is the client's death, but what the client
-    /// then reports can still be judged.
+    /// Whether the link is cut for good, or `None` for a link without faults. To the cluster a cut looks like the
+    /// client's crash, but what the client then reports can still be checked.
     is_cut: Option<Arc<AtomicBool>>,
     pub(super) plan: OrderedPlan,
     pub(super) retention_ms: u64,
@@ -88,7 +88,7 @@ impl Line {
         }
     }
 
-    /// One with mishaps.
+    /// A copy of this link that injects faults.
     pub(super) fn mortal(&self) -> Self {
         Self {
             is_cut: Some(Arc::default()),
@@ -120,7 +120,7 @@ impl Line {
         Wanted::any(&mut self.shared().rng)
     }
 
-    /// Pauses for up to so long. Returns whether the phase with faults goes on.
+    /// Sleeps for up to `us_max`. Returns whether the safety phase is still running.
     pub(super) async fn think(&self, us_max: u64) -> bool {
         self.wait(Wish::Sleep {
             us: 1 + self.below(us_max),
@@ -156,7 +156,7 @@ impl Line {
         Err(Error::Unavailable(Reason::NoTime))
     }
 
-    /// The client chooses the timestamp of its commit, but does not return it with an unknown outcome.
+    /// Records the commit timestamp from the request, because the client does not return it if the outcome is unknown.
     fn note_commit(&self, body: &ForwardBody) {
         if let ForwardBody::Write(Op::Ordered(write)) = body
             && let OrderedWrite::Commit {
@@ -168,7 +168,7 @@ impl Line {
         }
     }
 
-    /// Lets mishaps happen before a request.
+    /// Injects faults before a request. Returns whether the client is still alive.
     async fn survives(&self, body: &ForwardBody) -> bool {
         let Some(is_cut) = &self.is_cut else { return true };
         if is_cut.load(Relaxed) || !matches!(body, ForwardBody::Write(_)) {

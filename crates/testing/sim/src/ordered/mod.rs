@@ -1,11 +1,12 @@
-//! Clients of ordered keys. They run the shipped coordinator of transactions, and the server's code for its commands.
+//! The workload on ordered (TiKV) keys. Its clients are async programs that run the client library's transaction
+//! coordinator against the server's code for these commands.
 //!
 //! | file | subject |
 //! | --- | --- |
-//! | `line` | a client's way to the cluster, on which it stalls and dies |
-//! | `transactions`, `raw` | what clients ask |
-//! | `keys`, `splits` | their keys and ranges, and the borders between them |
-//! | `isolation` | what transactions are promised |
+//! | `link` | a client's connection, which delays requests and simulates crashes |
+//! | `transactions`, `raw` | the client programs |
+//! | `keys`, `splits` | the keys and ranges, and splits between them |
+//! | `isolation` | the checker for snapshot isolation |
 
 mod isolation;
 mod keys;
@@ -27,15 +28,15 @@ use crate::counts::OrderedCounts;
 use crate::violation::Violation;
 use line::{Line, Wish};
 
-/// These requests are counted from here.
+/// The first request id of this workload.
 pub(crate) const FIRST: u64 = 1 << 60;
 
 type Program = Pin<Box<dyn Future<Output = Result<(), Violation>>>>;
 
-/// Runs the clients' programs. Each waits for one thing at a time.
+/// An executor for the client programs. Each program waits for one thing at a time.
 pub(crate) struct Ordered {
     line: Line,
-    /// `None` once it has ended.
+    /// `None` for a program that has ended.
     programs: Vec<Option<Program>>,
     /// The node that has each request, and the program that waits for it.
     pending: BTreeMap<RequestId, (usize, Option<usize>)>,
@@ -73,13 +74,13 @@ impl Ordered {
         self.programs.push(Some(program));
     }
 
-    /// Reads all keys and judges what was seen. The other programs must have ended.
+    /// Starts the programs that read all keys and check the history. The other programs must have ended.
     pub(crate) fn begin_last(&mut self, cluster: &mut Cluster) {
         self.begin(cluster, Box::pin(transactions::last(self.line.clone())));
         self.begin(cluster, Box::pin(raw::last(self.line.clone())));
     }
 
-    /// The programs that have not ended, if there are any.
+    /// Describes the programs that have not ended, if any.
     pub(crate) fn lacks(&self) -> Option<String> {
         let running = Vec::from_iter((0..self.programs.len()).filter(|at| self.programs[*at].is_some()));
         (!running.is_empty())
@@ -134,7 +135,8 @@ impl Ordered {
         Ok(())
     }
 
-    /// Asks any node. If that would not take the request, the program wakes and is told that it was not applied.
+    /// Sends a request to a random node. If the node is down or too old, the program is told that the request was not
+    /// applied.
     fn send(&mut self, cluster: &mut Cluster, program: Option<usize>, body: ForwardBody) {
         let node = self.line.below(cluster.nodes.len() as u64) as usize;
         let process = cluster.nodes[node].process.as_ref();
@@ -177,7 +179,7 @@ impl Ordered {
         cluster.input(node, Input::Client(request));
     }
 
-    /// A node answers a request.
+    /// Resumes the program that waits for an answer.
     pub(crate) fn answered(
         &mut self,
         cluster: &mut Cluster,
@@ -193,7 +195,7 @@ impl Ordered {
         self.resume(cluster, program, outcome.clone())
     }
 
-    /// A node died.
+    /// Ends the requests of a node that died, with unknown outcomes.
     pub(crate) fn lost(&mut self, cluster: &mut Cluster, node: usize) -> Result<(), Violation> {
         let lost = self.pending.iter().filter(|(_, (asked, _))| *asked == node);
         for id in Vec::from_iter(lost.map(|(id, _)| *id)) {

@@ -1,5 +1,5 @@
-//! Clients of raw keys. They are promised that each key is linearizable. A scan counts as a read of every key that it passes,
-//! whether it returns it or not.
+//! Workload and checker for raw (non-transactional) keys, each of which must be linearizable. A scan counts as a read
+//! of every key that it passes, whether or not it returns it.
 
 use bytes::Bytes;
 use quorate_client_core::Error;
@@ -51,7 +51,7 @@ pub(super) async fn client(line: Line, client: u64) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Reads all keys, and judges the history.
+/// Reads all keys, and checks the history.
 pub(super) async fn last(line: Line) -> Result<(), Violation> {
     for column in COLUMNS {
         let call = Call {
@@ -75,7 +75,7 @@ impl Call<'_> {
         Raw::new(self.line.clone()).column(self.column)
     }
 
-    /// Returns whether it was answered.
+    /// Records a scan as reads. Returns whether it was answered.
     async fn scan(&self, wanted: &Wanted) -> Result<bool, Violation> {
         let Ok(pairs) = self.raw().range(wanted.range()).await else {
             return Ok(false);

@@ -1,4 +1,4 @@
-//! The operator who puts borders between the keys.
+//! A client program that splits the ordered key spaces between the workload's keys.
 
 use quorate_client_core::Effect;
 use quorate_proto::{Answer, ForwardBody, Manage};

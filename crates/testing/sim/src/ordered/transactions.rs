@@ -1,4 +1,5 @@
-//! Clients of transactional keys.
+//! The client programs for transactional keys: optimistic and pessimistic transactions, reads of old snapshots, and
+//! backups that hold back MVCC garbage collection.
 
 use std::time::Duration;
 
@@ -15,11 +16,11 @@ use super::keys::{KEYS, Wanted};
 use super::line::Line;
 use crate::violation::Violation;
 
-/// Receipts lie above all other keys, and nobody reads them before the end. So their locks are left to the collector, while
-/// their primary keys get newer versions.
+/// The prefix of receipts (see `isolation`). They sort above all other keys and are only read at the end, so their
+/// locks are left to the garbage collector while their primary keys get newer versions.
 const RECEIPTS: &str = "z/";
 
-/// Where a transaction's record is kept.
+/// A handle to a transaction's record.
 #[derive(Clone, Copy)]
 struct Notes<'a> {
     line: &'a Line,
@@ -68,7 +69,8 @@ async fn optimistic(line: &Line) -> Result<(), Violation> {
     Ok(())
 }
 
-/// As TiKV's clients do it, which may prewrite the primary key last. It leaves its locks behind at the first obstacle.
+/// A pessimistic transaction in the style of TiKV's clients, which may prewrite the primary key last. At the first
+/// failure it gives up and leaves its locks behind.
 async fn pessimistic(line: &Line) -> Option<()> {
     let ask = async |write: OrderedWrite| match line.ask(Effect::Read, &write.into()).await {
         Ok(Answer::Ordered(answer)) => Some(*answer),
@@ -125,7 +127,7 @@ async fn pessimistic(line: &Line) -> Option<()> {
             .filter(|answer| *answer == OrderedAnswer::Done)?;
     }
     let commit_ts = txn.timestamp().await.ok()?;
-    // The other keys are left to whoever meets them.
+    // Commit only the primary key. Whoever meets the other locks resolves them.
     notes.ended(
         match ask(OrderedWrite::Commit {
             start_ts,
@@ -146,7 +148,7 @@ async fn pessimistic(line: &Line) -> Option<()> {
     Some(())
 }
 
-/// Reads the snapshot of one of the latest transactions again, which may be about to be collected.
+/// Reads the snapshot of a recent transaction again, which may be about to be garbage collected.
 async fn read_the_past(line: &Line) -> Result<(), Violation> {
     let back = line.below(40) as usize;
     let Some(snapshot_ts) = line
@@ -165,7 +167,7 @@ async fn read_the_past(line: &Line) -> Result<(), Violation> {
     }
 }
 
-/// Holds snapshots for longer than the retention. Where there is none, it also sets the safe point.
+/// Holds snapshots for longer than the retention time. Without automatic retention, it also sets the safe point.
 pub(super) async fn backups(line: Line) -> Result<(), Violation> {
     while line.think(4_000_000).await {
         let notes = Notes::held(&line).await;
@@ -190,7 +192,7 @@ async fn set_safe_point(line: &Line) {
     }
 }
 
-/// Reads all keys and judges all transactions. Then it waits until that snapshot is collected, too.
+/// Reads all keys and checks all transactions. Then waits until that snapshot is garbage collected too.
 pub(super) async fn last(line: Line) -> Result<(), Violation> {
     let notes = Notes::held(&line).await;
     notes.read_held().await?;
@@ -202,7 +204,7 @@ pub(super) async fn last(line: Line) -> Result<(), Violation> {
         &receipts.iter().filter_map(start_ts).collect(),
     )?;
     line.shared().counts.commits += receipts.len() as u64;
-    // An attempt at a hold may have arrived after its release.
+    // A delayed request to hold a snapshot may have arrived after its release.
     let holds = std::mem::take(&mut line.shared().holds);
     for start_ts in holds {
         Notes { start_ts, ..notes }.release().await;
@@ -240,7 +242,7 @@ impl<'a> Notes<'a> {
         Self { line, start_ts }
     }
 
-    /// Those of a new snapshot, which is held until it is released.
+    /// Takes a new snapshot and holds it until `release`.
     async fn held(line: &'a Line) -> Self {
         let (txn, begun_us) = (Txn::new(line.clone()), line.now_us());
         loop {
@@ -354,7 +356,7 @@ impl<'a> Notes<'a> {
         self.change(|record| record.told = told);
     }
 
-    /// Judges an error after which the transaction is not applied.
+    /// Checks an error that aborted the transaction. A refusal is only allowed for a snapshot older than the retention.
     async fn failed(self, error: &Error) -> Result<(), Violation> {
         let line = self.line;
         if !matches!(error, Error::Refused(_)) {

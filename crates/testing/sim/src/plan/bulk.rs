@@ -1,5 +1,5 @@
-//! Values that are large against everything else, links and disks that take their time by the byte, and disks that the
-//! nodes' own writes can fill.
+//! The part of a plan that concerns data volume: very large values, limited bandwidth of links and disks, and disks
+//! small enough to fill up.
 
 use quorate_storage::log::LogOptions;
 use quorate_store::StoreOptions;
@@ -7,24 +7,25 @@ use quorate_store::StoreOptions;
 use super::Fault;
 use crate::rng::Rng;
 
-/// Large values, and what moves and holds them.
+/// Value sizes, bandwidth and disk capacity.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct BulkPlan {
-    /// The largest values; zero: none are large.
+    /// The size of the largest values. Zero if there are no large values.
     pub value_bytes: u64,
-    /// What a link, and a disk, moves in a virtual millisecond; zero: any number of bytes take no time.
+    /// The bandwidth of links and disks per virtual millisecond. Zero for unlimited.
     pub bytes_per_ms: u64,
-    /// What a disk holds, log and state engine together; zero: it never fills by itself.
+    /// The capacity that log and state engine share. Zero for unlimited.
     pub disk_bytes: u64,
 }
 
-/// Segments of the log that live records may keep beside its bounds, spare ones included.
+/// The number of log segments allowed beyond the retention bounds, including spares.
 const SEGMENTS: u64 = 8;
-/// The mark below which a small disk counts as full: what is under way when the store notices has room.
+/// The free space below which a small disk counts as full. It leaves space for the writes in flight when the store
+/// notices.
 const LOW_SPACE_BYTES: u64 = 4 << 20;
 
 impl BulkPlan {
-    /// By randomness of its own, so that it moves nothing else. `store` gets the mark that fits a small disk.
+    /// Uses its own random stream. Adjusts the snapshot rate and the low-space threshold in `store` to match.
     pub(super) fn derive(
         seed: u64,
         uses: impl Fn(Fault) -> bool,
@@ -33,7 +34,7 @@ impl BulkPlan {
     ) -> Self {
         let mut rng = Rng::new(seed ^ 0xB1_6B17E5);
         let value_bytes = rng.range_log(20_000, 200_000);
-        // The largest value takes up to a third of an election timeout on its way, and as long on a disk.
+        // Sending the largest value takes up to a third of an election timeout, and so does writing it.
         let slowest = value_bytes * 3_000 / store.election_timeout_us();
         let bytes_per_ms = slowest.max(1) * rng.range_log(1, 20);
         let room = rng.range_log(30_000, 600_000);
@@ -41,7 +42,7 @@ impl BulkPlan {
         if uses(Fault::LargeValues) {
             plan.value_bytes = value_bytes;
             plan.bytes_per_ms = bytes_per_ms;
-            // As long as that in a snapshot: all replicas must be equal within some hundred ticks.
+            // Snapshots must be at least as fast, because replicas have to converge within a few hundred ticks.
             if store.snapshot_bytes_per_second > 0 {
                 let rate = value_bytes * 3_000_000 / store.election_timeout_us();
                 store.snapshot_bytes_per_second = store.snapshot_bytes_per_second.max(rate);
@@ -56,7 +57,7 @@ impl BulkPlan {
         plan
     }
 
-    /// How long so many bytes take, in virtual microseconds.
+    /// The transfer time for `bytes`, in virtual microseconds.
     pub(crate) fn takes_us(&self, bytes: u64) -> u64 {
         (bytes * 1_000).checked_div(self.bytes_per_ms).unwrap_or(0)
     }

@@ -1,13 +1,14 @@
-//! The seeds in which stored data is damaged while shards split and move.
+//! Chooses the seeds in which stored data is damaged while shards split and move.
 
 use super::{Fault, Options, Plan, Profile};
 use crate::rng::Rng;
 
 impl Plan {
-    /// Gives a third of the seeds of some profiles [`Fault::Damage`]. Its subject is what a shard went through before, so
-    /// splits and moves are frequent in these seeds, and there is a store to move to.
+    /// Adds [`Fault::Damage`] to a third of the seeds of some profiles. Repair depends on a shard's history, so these
+    /// seeds get frequent splits and moves, and a spare store to move to.
     ///
-    /// Seeds with groups are left out. A group may shrink to two stores, of which a damaged one is no minority.
+    /// Seeds with placement groups are left out. A group may shrink to two stores, and one damaged store out of two is
+    /// not a minority.
     pub(super) fn add_damage(&mut self, seed: u64, profile: Profile, options: &Options) {
         let has_moves = matches!(profile, Profile::Everything | Profile::Moves | Profile::Splits);
         let is_drawn = Rng::new(seed ^ 0xDA3A_6ED0).one_in(3);

@@ -1,4 +1,5 @@
-//! How a plan is drawn from its seed. What came later has randomness of its own, so that it moved nothing else.
+//! Derives a plan from a seed. Optional features draw from separate random streams (the seed XOR a constant), so that
+//! adding a feature does not change the rest of a seed's plan.
 
 use quorate_resp::client::{ClientLimits, PipelineOrder};
 use quorate_storage::log::LogOptions;
@@ -13,13 +14,13 @@ use super::{
 };
 use crate::rng::Rng;
 
-/// Operations of a whole run, at least.
+/// The minimum number of operations in a full run.
 const OPERATIONS_MIN: u64 = 2_000;
-/// Faults that strike in a whole run of any profile but calm, at least.
+/// The minimum number of faults in a full run, except in the profile `calm`.
 const FAULTS_MIN: u64 = 5;
 
 impl Plan {
-    /// Derives the plan of a seed. What is fixed by `options` moves nothing else.
+    /// Derives the plan of a seed. Fixing a value in `options` does not change the other random draws.
     #[must_use]
     pub fn derive(seed: u64, profile: Profile, options: &Options) -> Self {
         let (mut rng, mut apart) = (Rng::new(seed ^ 0xC0FF_EE00), Rng::new(seed ^ 0x4D45_4D42));
@@ -30,9 +31,9 @@ impl Plan {
         let nodes = options.nodes.unwrap_or(nodes);
         let shards = *rng.pick(&[1, 1, 2, 3, 4]);
         let shards = match profile {
-            // Groups need something to share.
+            // Placement groups need several shards to share.
             Profile::Placement => Rng::new(seed ^ 0x5AAD).range(2, 9) as u16,
-            // Reads and writes are to meet on few keys.
+            // Reads and writes should contend on few keys.
             Profile::Followers => 1,
             _ if workloads.transactions => shards.max(2),
             // Ordered keys have shards of their own.
@@ -48,7 +49,8 @@ impl Plan {
         let is_placed = spares > 0;
         let mut faults = faults_of(profile, store.leases, rng);
         faults.extend(operations_of(profile, workloads, placing, apart));
-        // Rot may hit several nodes, which are a minority only while nothing moves. `add_damage` is for shards that do.
+        // Rot may hit several nodes, which is only a minority of each shard while no shard moves. `add_damage` covers
+        // moving shards.
         if faults.iter().any(|(fault, _)| fault.moves()) {
             faults.retain(|(fault, _)| *fault != Fault::Rot);
         }
@@ -69,7 +71,7 @@ impl Plan {
         } else {
             (rng.range(3_000, 9_000), rng.range_log(50_000, 2_000_000))
         };
-        // As many requests again as there are anyway, where they meet the faults.
+        // Size the bursts around faults so that they about double the number of requests.
         let strikes = fault_ms * 1000 / fault_gap_us + 1;
         let again = if is_full { 4_000 } else { 600 };
         load.burst = (again / (strikes * load.clients)).clamp(1, 16);
@@ -84,14 +86,14 @@ impl Plan {
         }
         let queues = (workloads.queues && load.clients > 0).then(|| queue_plan(seed, profile, is_full));
         if queues.is_some() {
-            // Two waits would take all room.
+            // With a limit of two requests, two blocked clients would starve all others.
             store.requests_max = store.requests_max.max(1_000);
         }
         let ordered = (workloads.ordered && load.clients > 0).then(|| ordered_plan(apart));
         if ordered.is_some() {
             store.requests_max = store.requests_max.max(1_000);
             store.txn_retention_ms = *apart.pick(&[0, 300, 1_000, 2_000]);
-            // Snapshots, like all reads under a lease, are only promised while clocks keep to their bound.
+            // Snapshot reads, like all lease reads, are only guaranteed while clocks stay within the drift bound.
             store.leases &= !uses(Fault::BadClock) && !uses(Fault::PausedMachine);
         }
         let has_lulls = profile != Profile::Calm && (1..=3).contains(&store.sleep_after_ticks);
@@ -102,7 +104,7 @@ impl Plan {
             spares,
             zones: Vec::new(),
             shards: options.shards.unwrap_or(shards),
-            // Mostly not everywhere, where that can be.
+            // Usually fewer replicas than nodes, if there are enough nodes.
             replicas: options
                 .replicas
                 .unwrap_or(*Rng::new(seed ^ 0x5245_504C).pick(&[3, 3, 3, 2, 9])),
@@ -140,7 +142,7 @@ impl Plan {
         };
         plan.add_damage(seed, profile, options);
         if has_lulls {
-            // As many operations, in less time.
+            // Keep the number of operations despite the idle periods.
             plan.load.think_us_max = plan.load.think_us_max * 2 / 3;
         }
         if profile == Profile::Followers || workloads.ordered {
@@ -156,7 +158,8 @@ impl Plan {
         plan
     }
 
-    /// Most of a long run's work is the heartbeats of idle shards. Many short runs, with few splits, find more in that time.
+    /// Shortens a run. A long run mostly simulates the heartbeats of idle shards, so many short runs with few splits
+    /// find more bugs in the same time.
     fn condense(&mut self, options: &Options) {
         if options.fault_ms.is_none() {
             self.fault_us = if options.size == Size::Full {
@@ -168,12 +171,13 @@ impl Plan {
         self.fault_gap_us = self.fault_gap_us.clamp(400_000, 1_500_000);
         (self.operations_min, self.faults_min) = (self.operations_min / 10, self.faults_min.min(1));
         if self.ordered.is_some() {
-            // Both count only for Redis's keys.
+            // Both values only concern the Redis workload.
             (self.load.clients, self.operations_min) = (1, 0);
         }
     }
 
-    /// Such runs are short and dense: the steps of a batch take milliseconds, and faults and other clients are to meet them.
+    /// Sets up the cross-shard transaction workload. Its runs are short and dense, so that faults and other clients hit
+    /// the steps of a batch, which take only milliseconds.
     fn load_with_transactions(&mut self, options: &Options, rng: &mut Rng) {
         let commit_us = 2 * self.net.delay_us_max + self.disk.sync_us_max;
         self.transactions = Some(TransactionPlan {
@@ -206,18 +210,18 @@ impl Plan {
         let others: u64 = self.faults.iter().map(|(_, weight)| weight).sum();
         self.faults.push((Fault::MidBatch, others / 2));
         self.store.requests_max = self.store.requests_max.max(1_000);
-        // Reads under a lease are only promised while clocks keep to their bound.
+        // Lease reads are only guaranteed while clocks stay within the drift bound.
         self.store.leases &= !self.leases_may_lie();
     }
 }
 
-/// Parts per million of what happens all through the phase; the draw is the same if it does not.
+/// Draws the rate of a continuous fault, in parts per million. Consumes a random number even if the fault is unused.
 fn rate(rng: &mut Rng, is_used: bool, low: u64, high: u64) -> u64 {
     let ppm = rng.range_log(low, high);
     if is_used { ppm } else { 0 }
 }
 
-/// Half of the seeds have one worker, a quarter three, and a quarter another number at each start.
+/// Half of the seeds have one worker, a quarter have three, and a quarter change the number at each restart.
 fn workers(seed: u64, profile: Profile) -> Vec<usize> {
     match Rng::new(seed ^ 0x3031_4E75).below(4) {
         _ if profile == Profile::Calm => vec![1],
@@ -227,7 +231,7 @@ fn workers(seed: u64, profile: Profile) -> Vec<usize> {
     }
 }
 
-/// How many stores a cluster may have.
+/// The cluster sizes to pick from.
 fn sizes(profile: Profile, is_full: bool) -> &'static [u64] {
     match profile {
         Profile::Followers | Profile::Transactions => &[3, 3, 3, 4, 5],
@@ -245,7 +249,7 @@ fn store_options(seed: u64, profile: Profile, rng: &mut Rng) -> StoreOptions {
     let is_calm = profile == Profile::Calm;
     let tick_us = *rng.pick(&[10_000, 20_000, 50_000]);
     let election_ticks = *rng.pick(&[6, 10, 10, 14]);
-    // Short logs are left behind by a node that is away for a moment, so that snapshots are common.
+    // With short logs, even a briefly absent node needs a snapshot.
     let is_short = !is_calm && rng.one_in(2);
     let retention = |rng: &mut Rng, short: [u64; 2], usual: [u64; 2]| {
         let [low, high] = if is_short { short } else { usual };
@@ -283,7 +287,7 @@ fn store_options(seed: u64, profile: Profile, rng: &mut Rng) -> StoreOptions {
         answers_bytes_max: StoreOptions::default().answers_bytes_max,
         work_rows_max: *Rng::new(seed ^ 0x10B5).pick(&[0, 2, 8, 32, 1024, 1024]),
         low_space_bytes: 64 << 10,
-        // Short enough for the lulls.
+        // Short enough for shards to hibernate in the idle periods.
         sleep_after_ticks: *Rng::new(seed ^ 0x51EE_9E25).pick(&[0, 2, 2, 3, 5, 12]),
         spread_leaders: rng.one_in(2),
         schedule: None,
@@ -291,8 +295,8 @@ fn store_options(seed: u64, profile: Profile, rng: &mut Rng) -> StoreOptions {
     }
 }
 
-/// How long a session lives, how many there are and their bytes, at most. Tight bounds are met; wide ones show what tight
-/// ones hide, since a forgotten session does no harm.
+/// Draws the limits for the lifetime, number and bytes of sessions. Tight limits exercise eviction. Wide limits expose
+/// bugs that eviction would hide.
 fn session_bounds(seed: u64) -> (u64, u64, u64) {
     let mut rng = Rng::new(seed ^ 0x5E55_1045);
     let usual = StoreOptions::default();
@@ -307,15 +311,15 @@ fn session_bounds(seed: u64) -> (u64, u64, u64) {
     )
 }
 
-/// The size above which shards are split; half of the seeds have none.
+/// The size above which shards split automatically. Zero (off) in half of the seeds.
 fn split_bytes(seed: u64) -> u64 {
     let mut rng = Rng::new(seed ^ 0x5B11_7B17);
     let bytes = rng.range_log(200, 20_000);
     if rng.one_in(2) { 0 } else { bytes }
 }
 
-/// What an operator does with groups and stores, and how many machines are no stores at first. Half of the seeds of profile
-/// everything have none.
+/// The number of spare machines, and the placement operations with their weights. Half of the seeds of the profile
+/// `everything` have none.
 fn placing(seed: u64, profile: Profile) -> (u64, Vec<(Fault, u64)>) {
     let mut rng = Rng::new(seed ^ 0x91AC_E0F5);
     let spares = rng.range(1, 3);
@@ -334,14 +338,14 @@ fn placing(seed: u64, profile: Profile) -> (u64, Vec<(Fault, u64)>) {
     }
 }
 
-/// How many stores a cluster of so many begins with: a quarter of those that are placed begin with one, and grow.
+/// The number of founding stores. A quarter of the seeds with placement operations begin with one store and grow.
 fn first_stores(seed: u64, nodes: u64, is_placed: bool) -> u64 {
     let grows = Rng::new(seed ^ 0x6203_0111).one_in(4);
     if is_placed && grows { 1 } else { nodes }
 }
 
-/// The schedulers' settings; half of the seeds have none, where shards are moved at random. Hurried ones replace a store that
-/// was away for a moment.
+/// The schedulers' policy. Half of the seeds that move shards at random run without schedulers. An aggressive policy
+/// replaces a store that was only briefly away.
 fn schedule(seed: u64, profile: Profile, is_placed: bool) -> Option<Policy> {
     let mut rng = Rng::new(seed ^ 0x5C4E_D01E);
     let may = matches!(profile, Profile::Everything | Profile::Moves | Profile::Splits);
@@ -357,14 +361,15 @@ fn schedule(seed: u64, profile: Profile, is_placed: bool) -> Option<Policy> {
     (is_placed || may && rng.one_in(2)).then_some(policy)
 }
 
-/// Most seeds use about half of the kinds, so that one cannot hide what another would find.
+/// Picks the fault kinds and their weights. Most seeds use about half of the kinds (swarm testing), so that one kind
+/// cannot mask the bugs that another would find.
 fn faults_of(profile: Profile, leases: bool, rng: &mut Rng) -> Vec<(Fault, u64)> {
     let mut allowed = profile.faults();
     allowed.retain(|fault| !fault.moves());
     let all = rng.one_in(4);
     let mut used = Vec::new();
     for fault in &allowed {
-        // What makes less of what is checked is the exception.
+        // With leases, these faults switch some checks off, so they are chosen rarely.
         let chosen = match fault {
             Fault::BadClock | Fault::PausedMachine if leases => {
                 rng.one_in(if profile == Profile::Clock { 3 } else { 8 })
@@ -383,7 +388,7 @@ fn faults_of(profile: Profile, leases: bool, rng: &mut Rng) -> Vec<(Fault, u64)>
     used
 }
 
-/// What operators do, each with its weight.
+/// The administrative operations, each with its weight.
 fn operations_of(
     profile: Profile,
     workloads: Workloads,
@@ -392,7 +397,7 @@ fn operations_of(
 ) -> Vec<(Fault, u64)> {
     let mut used = Vec::new();
     match profile {
-        // The clients of ordered keys split, too.
+        // The clients of ordered keys request splits themselves.
         _ if workloads.ordered => used.extend([(Fault::Split, 1), (Fault::Members, apart.range(2, 8))]),
         Profile::Users => used.push((Fault::Members, 2)),
         Profile::Moves => used.push((Fault::Members, 12)),
@@ -404,7 +409,7 @@ fn operations_of(
                 used.push((Fault::Split, apart.range(2, 8)));
             }
         }
-        // In these seeds disks may rot.
+        // These seeds have no moves, so that their disks may rot.
         Profile::Transactions if apart.one_in(4) => {}
         Profile::Queues | Profile::Transactions => used.extend([
             (Fault::Split, apart.range(2, 8)),
@@ -452,7 +457,7 @@ fn net_plan(profile: Profile, store: &StoreOptions, uses: impl Fn(Fault) -> bool
     }
 }
 
-/// Profile queues has more such clients than profile everything, and busier ones.
+/// The profile `queues` has more and busier clients of this workload than `everything`.
 fn queue_plan(seed: u64, profile: Profile, is_full: bool) -> QueuePlan {
     let mut rng = Rng::new(seed ^ 0x0B10_CCED);
     let (clients, think_us) = match profile {
@@ -483,7 +488,7 @@ fn disk_plan(seed: u64, profile: Profile, rng: &mut Rng) -> DiskPlan {
         sync_us_min,
         sync_us_max: sync_us_min + rng.range_log(20, 10_000),
         durable_us_max: rng.range_log(100, 200_000),
-        // No batch comes near the server's 4 MiB, so half of the seeds lower that size.
+        // No simulated batch comes near the server's threshold of 4 MiB, so half of the seeds lower it.
         large_batch_bytes: (profile != Profile::Calm && large.one_in(2)).then(|| large.range_log(80, 2_000)),
     }
 }

@@ -1,4 +1,4 @@
-//! Kinds of faults: what strikes at a moment of its own, and what lasts all through the phase with faults.
+//! The kinds of faults. Most are injected at single moments, and some last through the whole safety phase.
 
 use std::fmt;
 use std::str::FromStr;
@@ -16,7 +16,7 @@ macro_rules! faults {
             /// All kinds.
             pub const ALL: &[Fault] = &[$(Fault::$kind,)*];
 
-            /// Its name on the command line.
+            /// The kind's name on the command line.
             #[must_use]
             pub fn name(self) -> &'static str {
                 match self {
@@ -32,25 +32,25 @@ faults! {
     Kill = "kill",
     /// Power loss: what was not synced may be gone, whole or in part.
     PowerLoss = "power-loss",
-    /// The process dies inside one of its next log operations. And the next node on which a log batch overtakes another
-    /// loses power.
+    /// The process dies inside one of its next log operations. Also, the next node on which a log batch overtakes
+    /// another loses power.
     DieInLog = "die-in-log",
     /// Every process dies at once.
     KillAll = "kill-all",
     /// Power fails everywhere at once.
     PowerLossAll = "power-loss-all",
-    /// A node is told to stop, hands over, and is started again.
+    /// A node shuts down gracefully, transfers its leaderships, and is restarted.
     Shutdown = "shutdown",
-    /// A process stands still for a while.
+    /// A process is paused for a while.
     Pause = "pause",
-    /// A virtual machine is paused by its host: the process stands still, and its clocks with it, so that nothing on it
-    /// shows the pause. A lease that ran out meanwhile seems to hold.
+    /// A virtual machine is paused together with its clocks, so it cannot detect the pause. A lease that expired
+    /// meanwhile still looks valid.
     PausedMachine = "paused-machine",
-    /// A disk takes long.
+    /// A disk is slow for a while.
     SlowDisk = "slow-disk",
     /// A disk completes nothing for a while.
     StallDisk = "stall-disk",
-    /// A disk has little or no room for new files for a while (H1).
+    /// A disk has little or no free space for a while (H1).
     FullDisk = "full-disk",
     /// A write or sync of the log fails; the process must stop (P2).
     LogFault = "log-fault",
@@ -58,11 +58,11 @@ faults! {
     EngineFault = "engine-fault",
     /// Bits of synced log records flip, on a minority of the nodes at most (P3).
     Rot = "rot",
-    /// The nodes are divided into two halves that do not hear each other.
+    /// The network is partitioned into two sides.
     Partition = "partition",
-    /// A division that comes and goes.
+    /// A partition that comes and goes.
     Flapping = "flapping",
-    /// One node hears no other, or no other hears it.
+    /// All incoming or all outgoing links of one node are blocked.
     OneWay = "one-way",
     /// One link is cut.
     CutLink = "cut-link",
@@ -70,60 +70,60 @@ faults! {
     BreakLink = "break-link",
     /// One link becomes slow.
     SlowLink = "slow-link",
-    /// For a while, each leader of a shard is cut off, slow to hear, or killed soon after (Raft, figure 8).
+    /// For a while, each leader of a shard is partitioned, delayed or killed soon after its election (Raft, figure 8).
     Succession = "succession",
-    /// A node cannot hear a shard's leader, and nodes that hear both restart, perhaps damaged if disks rot.
+    /// A node is cut off from a shard's leader, and the nodes that reach both restart, with damage if `Rot` is in use.
     Bridge = "bridge",
-    /// A process dies while it takes a snapshot, or right after.
+    /// A process dies while it receives a snapshot, or right after.
     DieInSnapshot = "die-in-snapshot",
-    /// A wall clock is set.
+    /// A wall clock jumps.
     WallJump = "wall-jump",
     /// A wall clock is wrong by up to a day, and right again a moment later.
     WallVisit = "wall-visit",
-    /// A clock's rate changes, within the stated bound.
+    /// A clock's rate changes, within the drift bound.
     Drift = "drift",
-    /// A clock's rate leaves the stated bound, or the monotonic clock jumps: nothing that depends on clocks is
-    /// required any more.
+    /// A clock's rate exceeds the drift bound, or the monotonic clock jumps. Guarantees that depend on clocks are not
+    /// checked.
     BadClock = "bad-clock",
-    /// No fault: the operator wants other stores to hold a shard (rules M).
+    /// Not a fault: an operator changes a shard's members (rules M).
     Members = "members",
-    /// No fault: the operator wants a shard to be split.
+    /// Not a fault: an operator splits a shard.
     Split = "split",
-    /// No fault: the operator has groups join and leave, stores change their group, shards move to a group.
+    /// Not a fault: an operator adds, removes or changes groups, or moves a shard to another group.
     Place = "place",
-    /// No fault: the operator has a store drained, undrained, or removed for good.
+    /// Not a fault: an operator drains, undrains or removes a store.
     Drain = "drain",
-    /// No fault: a machine that was not there comes and asks to be a store.
+    /// Not a fault: a spare machine joins as a store.
     Birth = "birth",
-    /// A node is struck in the middle of a change of the placement or of a shard's members: the controller's leader as
-    /// often as all others.
+    /// A node is killed or partitioned during a placement or membership change. Most often it is the controller's
+    /// leader.
     MidChange = "mid-change",
-    /// All through: messages are lost.
+    /// Continuous: messages are lost.
     Loss = "loss",
-    /// All through: consensus messages arrive twice.
+    /// Continuous: Raft messages are duplicated.
     Repetition = "repetition",
-    /// All through: some messages take very long.
+    /// Continuous: some messages take very long.
     Delay = "delay",
-    /// All through: consensus messages overtake each other.
+    /// Continuous: Raft messages are reordered.
     Reordering = "reordering",
-    /// All through: processes die inside their first log operations.
+    /// Continuous: processes die inside their first log operations.
     DieAtStart = "die-at-start",
-    /// All through: some values are larger than whole segments of the log, and links and disks take their time by the byte.
+    /// Continuous: some values are larger than a log segment, and links and disks have limited bandwidth.
     LargeValues = "large-values",
-    /// All through: disks are so small that the nodes' own writes fill them.
+    /// Continuous: disks are so small that the nodes' own writes fill them.
     SmallDisk = "small-disk",
-    /// All through: the cluster begins with an older release, and its nodes are upgraded one after the other.
+    /// Continuous: the cluster begins with an older release and goes through a rolling upgrade.
     Upgrade = "upgrade",
-    /// One link is cut, and stays so when all other faults end.
+    /// One link is cut, and stays cut when all other faults end.
     LastingCut = "lasting-cut",
-    /// A node is struck at a step of a transaction over shards.
+    /// A node is hit at a step of a cross-shard batch.
     MidBatch = "mid-batch",
     /// A node loses its log or its engine, or bits flip in its log. It then restarts a few times (P3).
     Damage = "damage",
 }
 
 impl Fault {
-    /// Whether it is no fault, but an operator who moves or splits shards and changes groups and stores.
+    /// Whether this kind is, or depends on, an administrative operation that moves or splits shards.
     pub(crate) fn moves(self) -> bool {
         matches!(
             self,
@@ -131,7 +131,7 @@ impl Fault {
         )
     }
 
-    /// Whether it strikes at moments; the others last all through the phase with faults.
+    /// Whether this kind is injected at single moments, rather than lasting through the safety phase.
     #[must_use]
     pub fn strikes(self) -> bool {
         !matches!(
@@ -149,7 +149,7 @@ impl Fault {
     }
 }
 
-/// Whether faults of this kind happen: `only` these of the seed's do, if given.
+/// Whether `fault` is among the seed's `faults`, and also in `only` if that is given.
 pub(super) fn is_used(faults: &[(Fault, u64)], only: Option<&Vec<Fault>>, fault: Fault) -> bool {
     faults.iter().any(|(used, _)| *used == fault) && only.is_none_or(|only| only.contains(&fault))
 }

@@ -1,6 +1,8 @@
-//! What a seed stands for: cluster, settings, network, disks, faults and load, all derived from seed and
-//! profile. Most seeds use a random subset of what the profile allows, so that one kind of fault cannot hide
-//! what another would find.
+//! The parameters of a run: cluster, settings, network, disks, faults and workloads, all derived from the seed and the
+//! profile.
+//!
+//! Most seeds use a random subset of the faults that the profile allows (swarm testing), so that one kind of fault
+//! cannot mask the bugs that another would find.
 
 mod bulk;
 mod damage;
@@ -24,14 +26,14 @@ pub use options::{Options, Size};
 pub use profile::Profile;
 pub(crate) use schedule::{Schedule, Strike};
 
-/// How long messages usually take, between the fastest and the slowest.
+/// The distribution of ordinary message delays.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Delays {
-    /// Every delay is as likely as the next.
+    /// Uniform between the minimum and the maximum.
     Uniform,
-    /// Most are near the fastest; every order of magnitude is as likely as the next.
+    /// Log-uniform, so most delays are near the minimum.
     Skewed,
-    /// Either end.
+    /// Either the minimum or the maximum.
     Bimodal,
 }
 
@@ -42,7 +44,7 @@ pub struct NetPlan {
     pub delay_us_min: u64,
     /// Slowest usual delivery.
     pub delay_us_max: u64,
-    /// How delays spread between the two.
+    /// The distribution between the two.
     pub delays: Delays,
     /// Parts per million of messages that take up to `tail_us`.
     pub tail_ppm: u64,
@@ -52,18 +54,17 @@ pub struct NetPlan {
     pub drop_ppm: u64,
     /// Parts per million of consensus messages that arrive twice.
     pub duplicate_ppm: u64,
-    /// Consensus messages overtake each other.
+    /// Whether Raft messages are reordered.
     pub reorder: bool,
-    /// Two of three answers are 200 ms and up to two seconds late, so that they overtake each other.
+    /// Whether two out of three responses are late by 200 ms plus up to two seconds, which reorders them.
     pub late_answers: bool,
-    /// Of the messages on a blocked link one in so many is late instead of lost, as when the sender's kernel sends
-    /// again what was not acknowledged.
+    /// On a blocked link, one in this many messages is late instead of lost, as with TCP retransmission.
     pub held_one_in: u64,
     /// Messages go through their wire encoding.
     pub wire: bool,
 }
 
-/// The links between the clients of scripts and the nodes.
+/// The network between the clients of scripted tests and the nodes.
 #[derive(Clone, Debug, Default)]
 pub struct ClientNetPlan {
     /// Fastest delivery, in microseconds.
@@ -74,7 +75,7 @@ pub struct ClientNetPlan {
     pub drop_request_ppm: u64,
     /// Parts per million of answers that are lost.
     pub drop_answer_ppm: u64,
-    /// Two of three answers are 200 ms and up to two seconds late.
+    /// Whether two out of three answers are late by 200 ms plus up to two seconds.
     pub late_answers: bool,
 }
 
@@ -85,13 +86,13 @@ pub struct DiskPlan {
     pub sync_us_min: u64,
     /// Slowest usual log sync.
     pub sync_us_max: u64,
-    /// Slowest usual "make durable" of the engine.
+    /// The longest ordinary time to make the engine durable.
     pub durable_us_max: u64,
     /// Log batches of at least this size are written in steps, and smaller ones may pass them. `None`: as in the server.
     pub large_batch_bytes: Option<u64>,
 }
 
-/// Client behaviour.
+/// The key-value workload.
 #[derive(Clone, Debug)]
 pub struct LoadPlan {
     /// Clients, each with one connection at a time.
@@ -108,44 +109,44 @@ pub struct LoadPlan {
     pub timeout_ms_min: u32,
     /// Longest deadline.
     pub timeout_ms_max: u32,
-    /// Parts per million of the attempts of Quorate's client whose connection breaks while the node goes on with them.
+    /// Parts per million of the client library's attempts whose connection breaks while the node still executes them.
     pub break_ppm: u64,
-    /// Requests that each client sends, one after the other and without thinking long, about when a fault strikes.
+    /// The number of requests that a client sends in quick succession around a fault.
     pub burst: u64,
-    /// Virtual time between two questions for ids, at most, in microseconds; none: no node asks.
+    /// The longest time between two id allocations from the controller, in microseconds. `None` for no allocations.
     pub take_ids_us_max: Option<u64>,
-    /// The same between two changes of the users; none: the cluster stays open.
+    /// The longest time between two changes of the users, in microseconds. `None` for a cluster without users.
     pub change_users_us_max: Option<u64>,
 }
 
-/// The clients with scripts, waits, streams and messages.
+/// The workload with scripts, blocking commands, streams and pub/sub.
 #[derive(Clone, Copy, Debug)]
 pub struct QueuePlan {
-    /// Those that write and read.
+    /// The number of clients that write and read.
     pub producers: u64,
-    /// Those that block.
+    /// The number of clients that block.
     pub workers: u64,
     /// Virtual time between two of a client's pipelines, at most, in microseconds.
     pub think_us_max: u64,
 }
 
-/// The clients of ordered keys.
+/// The workload on ordered (TiKV) keys.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OrderedPlan {
-    /// Those that run transactions.
+    /// The number of clients that run transactions.
     pub clients: u64,
     /// Virtual time between two of a client's transactions, at most, in microseconds.
     pub think_us_max: u64,
-    /// How long their locks live.
+    /// The time to live of their locks.
     pub lock_ttl_ms: u64,
-    /// One in so many writes of a transaction is held up, repeated much later, or the last of its client.
+    /// One in this many writes of a transaction is delayed, duplicated much later, or followed by the client's crash.
     pub mishap_one_in: u64,
 }
 
-/// The clients that speak RESP, with transactions over shards.
+/// The workload with cross-shard transactions over RESP.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TransactionPlan {
-    /// Those that write. If there are any, others read and take backups.
+    /// The number of writing clients. If there are any, further clients read and take backups.
     pub writers: u64,
     /// Virtual time between two of a client's pipelines, at most, in microseconds.
     pub think_us_max: u64,
@@ -163,14 +164,14 @@ pub struct UpgradePlan {
     pub at_us: Vec<u64>,
 }
 
-/// Everything that a seed decides before the start.
+/// All parameters of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// Stores of the cluster.
     pub nodes: u64,
-    /// Of these, those that it begins with; the others join one after the other.
+    /// The number of founding stores. The others join one by one.
     pub first: u64,
-    /// Machines that are no stores at first, and may ask to be.
+    /// The number of spare machines, which may join as stores.
     pub spares: u64,
     /// The zone of each machine, or empty. No profile draws any; scenarios set them.
     pub zones: Vec<&'static str>,
@@ -180,9 +181,9 @@ pub struct Plan {
     pub replicas: u8,
     /// The numbers of workers. If there are several, nodes differ, and each start of a node takes the next.
     pub workers: Vec<usize>,
-    /// Settings of every store; each gets a seed of its own.
+    /// The settings of every store. Each store gets its own seed.
     pub store: StoreOptions,
-    /// A node that was given another timing than that.
+    /// A node whose lease timing differs from that in `store`.
     pub odd_timing: Option<(usize, LeaseTiming)>,
     /// Settings of the Raft log.
     pub log: LogOptions,
@@ -194,44 +195,44 @@ pub struct Plan {
     pub disk: DiskPlan,
     /// Large values, and small disks.
     pub bulk: BulkPlan,
-    /// The load.
+    /// The key-value workload.
     pub load: LoadPlan,
-    /// More load, in some seeds.
+    /// The workload with scripts, blocking commands and pub/sub, in some seeds.
     pub queues: Option<QueuePlan>,
-    /// Load on ordered keys, in some seeds.
+    /// The workload on ordered keys, in some seeds.
     pub ordered: Option<OrderedPlan>,
-    /// Transactions over shards. They flush, so they take the place of all other load on Redis's keys.
+    /// The cross-shard transaction workload. It flushes the database, so it replaces all other Redis workloads.
     pub transactions: Option<TransactionPlan>,
     /// A rolling upgrade, in some seeds.
     pub upgrade: Option<UpgradePlan>,
-    /// Virtual microseconds that every round of scripts takes; none: it is left to chance.
+    /// A fixed duration for every round of scripts, in virtual microseconds. `None` for random durations.
     pub round_us: Option<u64>,
-    /// The same for jobs.
+    /// A fixed duration for every background job, in virtual microseconds. `None` for random durations.
     pub job_us: Option<u64>,
-    /// Whether the clients of `load` pause together now and then, so that shards fall asleep.
+    /// Whether the key-value clients have common idle periods, so that shards hibernate.
     pub has_lulls: bool,
-    /// Virtual microseconds of the phase with faults.
+    /// The length of the safety phase, in virtual microseconds.
     pub fault_us: u64,
     /// Average virtual microseconds between two faults.
     pub fault_gap_us: u64,
-    /// The kinds of the seed, each with its weight.
+    /// The seed's fault kinds, each with its weight.
     pub faults: Vec<(Fault, u64)>,
-    /// Of those, only these strike.
+    /// If set, only these kinds are injected.
     pub only_faults: Option<Vec<Fault>>,
-    /// Numbers of faults that do not strike.
+    /// The sequence numbers of faults that are skipped.
     pub skip_faults: Vec<u64>,
     /// The longest time that a dead node stays away.
     pub down_us_max: u64,
     /// Parts per million of starts with a death inside the first log operations.
     pub die_at_start_ppm: u64,
-    /// Operations and faults below which a run proves nothing.
+    /// The minimum number of operations. A run with fewer proves nothing, and fails.
     pub operations_min: u64,
-    /// See `operations_min`.
+    /// The minimum number of faults. A run with fewer fails too.
     pub faults_min: u64,
 }
 
 impl Plan {
-    /// The virtual microseconds that are left of a lull, if there is one now: the last 30 ticks of each 100.
+    /// The microseconds left of the current idle period, if any. The last 30 of every 100 ticks are idle.
     pub(crate) fn lull_left_us(&self, now_us: u64) -> Option<u64> {
         let period_us = 100 * self.store.tick_us;
         let left_us = period_us - now_us % period_us;
@@ -279,8 +280,8 @@ impl Plan {
         fault::is_used(&self.faults, self.only_faults.as_ref(), fault)
     }
 
-    /// Whether clocks may leave the stated bound or stand still unnoticed, so that reads by lease may be stale. All else
-    /// must hold; without leases, that too.
+    /// Whether lease reads may be stale, because clocks may exceed the drift bound or freeze unnoticed. All other
+    /// guarantees must still hold.
     #[must_use]
     pub fn leases_may_lie(&self) -> bool {
         self.store.leases && (self.uses(Fault::BadClock) || self.uses(Fault::PausedMachine))

@@ -1,5 +1,5 @@
-//! What a caller fixes instead of leaving it to the seed. Everything that makes a run smaller can be said here,
-//! and on the command line, so that a failure that was made smaller can be replayed.
+//! Overrides for what a seed would choose. Every step of the shrinker can be expressed here and on the command line, so
+//! that a shrunk failure can be replayed.
 
 use super::fault::Fault;
 use crate::trace::Sink;
@@ -7,15 +7,15 @@ use crate::trace::Sink;
 /// How much of a seed is simulated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Size {
-    /// At least a minute of virtual time, 2,000 operations and 5 faults. Seeds with transactions over shards or ordered
-    /// keys, and those of profile followers, are dense runs of 8 to 12 seconds.
+    /// At least a minute of virtual time, 2,000 operations and 5 faults. Seeds with cross-shard transactions or ordered
+    /// keys, and the profile `followers`, are dense runs of 8 to 12 seconds.
     #[default]
     Full,
     /// A few seconds, for tests that run all the time.
     Short,
 }
 
-/// What a caller fixes instead of leaving it to the seed.
+/// Overrides for what a seed would choose.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     /// How much is simulated.
@@ -28,22 +28,22 @@ pub struct Options {
     pub replicas: Option<u8>,
     /// Workers of each node.
     pub workers: Option<u8>,
-    /// Clients; the first ones of those that the seed has.
+    /// Limits the seed's clients to this many.
     pub clients: Option<u64>,
-    /// Of the kinds of faults that the seed uses, only these.
+    /// Limits the seed's fault kinds to these.
     pub faults: Option<Vec<Fault>>,
-    /// Faults with these numbers do not strike; the others strike as before.
+    /// The sequence numbers of faults to skip. The other faults are unchanged.
     pub skip_faults: Vec<u64>,
-    /// Virtual milliseconds of the phase with faults.
+    /// The length of the safety phase, in virtual milliseconds.
     pub fault_ms: Option<u64>,
     /// Stop at this virtual time, whatever has happened by then.
     pub until_us: Option<u64>,
-    /// Takes a line for each event.
+    /// Receives a line for each event.
     pub trace: Option<Sink>,
 }
 
 impl Options {
-    /// Options of a run that is over in a blink.
+    /// Options for a run of a few virtual seconds.
     #[must_use]
     pub fn short() -> Self {
         Self {
@@ -52,7 +52,7 @@ impl Options {
         }
     }
 
-    /// Whether the run is as the seed and the size say, so that it must not be idle.
+    /// Whether nothing restricts the run, so that the minimum numbers of operations and faults apply.
     pub(crate) fn is_whole(&self) -> bool {
         self.nodes.is_none()
             && self.shards.is_none()
@@ -64,7 +64,7 @@ impl Options {
             && self.until_us.is_none()
     }
 
-    /// The options as they are given on the command line, the trace excepted; each begins with a space.
+    /// The options as command line flags, each with a leading space. The trace is left out.
     #[must_use]
     pub fn flags(&self) -> String {
         let mut flags = String::new();

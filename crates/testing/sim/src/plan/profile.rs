@@ -1,41 +1,41 @@
-//! Profiles: how hostile the surroundings are.
+//! Profiles: named sets of the faults and workloads that a seed may choose from.
 
 use std::fmt;
 use std::str::FromStr;
 
 use super::fault::Fault;
 
-/// How hostile the surroundings are.
+/// A set of faults and workloads that a seed may choose from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Profile {
     /// No faults; clocks drift and messages take their time.
     Calm,
-    /// Messages are lost, repeated, reordered, late; links break; the network is divided; processes stand still.
+    /// Messages are lost, duplicated, reordered and delayed, links break, the network is partitioned, and processes
+    /// pause.
     Lossy,
     /// Processes die and power fails, at any instant.
     Crashy,
     /// Disks are slow, stall, fill up, fail and rot, and power loss shows what they kept.
     Disk,
-    /// Clocks drift and jump, within the stated bound and beyond it.
+    /// Clocks drift and jump, within the drift bound and beyond it.
     Clock,
-    /// Shards move from store to store while processes die and the network is divided (rules M).
+    /// Shards move between stores during crashes and partitions (rules M).
     Moves,
-    /// Shards are split, and move, while processes die and the network is divided.
+    /// Shards split and move during crashes and partitions.
     Splits,
-    /// Groups join and leave, stores are born, drained and removed, while the schedulers carry the shards to where they
-    /// are to be and processes die in the middle of it.
+    /// Groups and stores join and leave, and the schedulers move shards accordingly, during crashes and partitions.
     Placement,
     /// All faults, and in each seed a random mix of the workloads.
     Everything,
-    /// Users are made, changed and deleted while processes die and the network is divided (rules U).
+    /// Users are created, changed and deleted during crashes and partitions (rules U).
     Users,
-    /// Scripts, waits, streams and messages under all faults, while shards are split and move (rules X, W, E).
+    /// Scripts, blocking commands, streams and pub/sub under all faults, while shards split and move (rules X, W, E).
     Queues,
     /// Most reads may be served by followers, under all faults, while shards are split and move (rules R).
     Followers,
     /// Ordered keys under all faults, while clients die in transactions and old versions are collected.
     Ordered,
-    /// Transactions over shards under all faults, and under faults that are aimed at their steps.
+    /// Cross-shard transactions under all faults, including faults aimed at their steps.
     Transactions,
 }
 
@@ -188,7 +188,7 @@ impl Profile {
         Profile::Transactions,
     ];
 
-    /// Its name on the command line.
+    /// The profile's name on the command line.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

@@ -1,25 +1,25 @@
-//! When which fault strikes which node. Every fault has a number and draws of its own, so that leaving one out moves
-//! no other one.
+//! The fault schedule: when which fault hits which node. Every fault has a sequence number and its own random stream,
+//! so that the shrinker can skip one without changing the others.
 
 use super::{Fault, Plan};
 use crate::rng::{Rng, mix};
 
-/// A fault that strikes.
+/// A scheduled fault.
 #[derive(Clone, Debug)]
 pub(crate) struct Strike {
-    /// Counted from 1.
+    /// The sequence number, from 1.
     pub(crate) number: u64,
     pub(crate) at_us: u64,
     pub(crate) fault: Fault,
-    /// Which node, where it concerns one.
+    /// The target, if the fault has one.
     pub(crate) node: usize,
-    /// What else it draws.
+    /// The random stream for the fault's remaining choices.
     pub(crate) rng: Rng,
-    /// Whether it strikes at all.
+    /// Whether the options exclude this fault.
     pub(crate) is_skipped: bool,
 }
 
-/// The faults of a run, one after the other and without end.
+/// An endless sequence of faults.
 #[derive(Debug)]
 pub(crate) struct Schedule {
     seed: u64,
@@ -36,20 +36,20 @@ impl Schedule {
         }
     }
 
-    /// The average time to the next one. It doubles with every planned length of the phase that has passed: clients
-    /// that got little done by then get some peace.
+    /// The average time to the next fault. It doubles each time the safety phase is extended, so that starved clients
+    /// can make progress.
     fn gap_us(&self, plan: &Plan) -> u64 {
         let lengths = self.at_us / plan.fault_us.max(1);
         plan.fault_gap_us << lengths.min(8)
     }
 
-    /// The next one; none if nothing of the plan strikes.
+    /// The next fault. `None` if the plan has only continuous faults, or none.
     pub(crate) fn next(&mut self, plan: &Plan) -> Option<Strike> {
         let striking = || plan.faults.iter().filter(|(fault, _)| fault.strikes());
         let total = striking().map(|(_, weight)| weight).sum::<u64>();
         self.number += 1;
         let mut rng = Rng::new(mix(self.seed, self.number));
-        // Troubles come in groups: what one fault leaves vulnerable for a moment, another one finds.
+        // Faults often come in clusters, so that one hits the window of vulnerability that another has opened.
         self.at_us += if rng.one_in(3) {
             rng.range_log(1_000, plan.store.election_timeout_us() * 2)
         } else {

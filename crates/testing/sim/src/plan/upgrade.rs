@@ -1,4 +1,4 @@
-//! Draws a rolling upgrade for the phase with faults.
+//! Draws a rolling upgrade for the safety phase.
 
 use quorate_proto::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature};
 
@@ -14,7 +14,8 @@ impl UpgradePlan {
     /// `None` for a cluster with one founder: only its peers keep a simulated node from switching to the newest version.
     pub(super) fn derive(seed: u64, plan: &Plan) -> Option<Self> {
         let mut rng = Rng::new(seed ^ 0x0B62_ADE1);
-        // The first version, or one whose WATCH sees every change: the versions between promise less than the judges demand.
+        // Start from the first version, or from one whose WATCH sees every change. The versions between guarantee less
+        // than the checkers demand.
         let from = match rng.below(6) {
             0 => CLUSTER_VERSION_MIN,
             1 | 2 => rng.range(Feature::Watches.since().into(), (CLUSTER_VERSION_MAX - 1).into()) as u16,

@@ -1,5 +1,6 @@
-//! Which kinds of clients a seed has. A profile that is named after a workload always has it. Profile `everything` draws
-//! a mix for each seed: all workloads in every seed would cost several times as much, and each would get less done.
+//! Chooses a seed's workloads. A profile that is named after a workload always has it. The profile `everything` draws a
+//! mix for each seed, because running all workloads at once would cost several times as much, and each would get less
+//! done.
 
 use super::Profile;
 use crate::rng::Rng;
@@ -13,7 +14,7 @@ pub(super) struct Workloads {
     pub(super) follower_reads: bool,
     /// Transactions on ordered keys, and raw keys.
     pub(super) ordered: bool,
-    /// Transactions over shards. Their clients flush database 0, so no other client of Redis runs beside them.
+    /// Cross-shard transactions. Their clients flush database 0, so no other Redis workload runs with them.
     pub(super) transactions: bool,
 }
 

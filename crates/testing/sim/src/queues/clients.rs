@@ -1,5 +1,5 @@
-//! The clients of a seed. Producers pipeline writes and reads, and workers block. Both lose their connections now and then.
-//! Those with a session then send their job again through another node.
+//! The random clients of the `queues` workload. Producers pipeline writes and reads, and workers run blocking commands.
+//! Both sometimes lose their connection. A client with a session then resends its job through another node.
 
 use std::collections::BTreeMap;
 
@@ -16,23 +16,23 @@ use crate::plan::QueuePlan;
 use crate::rng::{Rng, mix};
 use crate::violation::Violation;
 
-/// The other clients flush and swap databases 1 and 2.
+/// A database that the key-value workload does not use, since it flushes and swaps 1 and 2.
 const DATABASE: u8 = 3;
 
-/// What a client has asked, over all its attempts.
+/// One client operation, across all its attempts.
 #[derive(Debug)]
 pub(super) struct Job {
     pub(super) place: usize,
     pub(super) parts: Vec<Part>,
     pub(super) sent_us: u64,
-    /// Of its last attempt.
+    /// The connection of the last attempt.
     pub(super) connection: u64,
     pub(super) attempts: u64,
-    /// What its client was told, and when.
+    /// The answer and its time.
     pub(super) answer: Option<(u64, Answer)>,
-    /// An attempt ended without an outcome.
+    /// Whether some attempt ended with an unknown outcome.
     pub(super) is_in_doubt: bool,
-    /// None in the last phase.
+    /// `None` in the liveness phase.
     client: Option<usize>,
     pub(super) session: Option<Session>,
 }
@@ -48,9 +48,9 @@ struct Client {
     has_session: bool,
     /// The session's id and its last number, once it is open.
     session: Option<(u128, u64)>,
-    /// Its jobs that have not ended.
+    /// The number of the client's unfinished jobs.
     open: usize,
-    /// The place and the id of the stream's entry that it has got.
+    /// The key group and id of a stream entry that the client must still acknowledge.
     unacknowledged: Option<(usize, String)>,
 }
 
@@ -67,12 +67,12 @@ pub(super) struct Clients {
     pub(super) open: usize,
 }
 
-/// Whether a node's server would take these commands.
+/// Whether a node is up and its cluster version supports these commands.
 pub(super) fn has_queues(cluster: &Cluster, node: usize) -> bool {
     cluster.nodes[node].knows(Feature::Queues)
 }
 
-/// So many clients of a node subscribe to the channel, and one of them asks for the events of expired keys.
+/// Sets the number of a node's subscribers to the channel, and enables notifications for expired keys.
 pub(super) fn subscribe(cluster: &mut Cluster, node: usize, count: u32) {
     let topic = Topic {
         kind: TopicKind::Channel,
@@ -144,11 +144,12 @@ impl Clients {
 
     fn next(&mut self, cluster: &mut Cluster, tickets: &mut Tickets, client: usize, node: usize) {
         let (rng, state) = (&mut self.rng, &mut self.clients[client]);
-        // Most nodes have subscribers most of the time, or the order of messages would seldom be judged.
+        // Most nodes should have subscribers most of the time, or the order of messages would rarely be checked.
         if rng.one_in(8) {
             subscribe(cluster, node, rng.below(8).min(2) as u32);
         }
-        // Most of the time all meet in one place, so that rounds have several scripts and lines several waits.
+        // Most clients use the same key group at a time, so that scripts are batched and several clients block on one
+        // key.
         let busiest = cluster.sim.now_us / 2_000_000;
         let place = if rng.one_in(4) { rng.next_u64() } else { busiest };
         let mut place = (place % self.places.len() as u64) as usize;
@@ -223,7 +224,7 @@ impl Clients {
         self.jobs.len() - 1
     }
 
-    /// A job of the last phase. It is sent once, on a connection of its own.
+    /// Sends a job of the liveness phase, once, on its own connection.
     pub(super) fn once(
         &mut self,
         cluster: &mut Cluster,
@@ -266,7 +267,7 @@ impl Clients {
         ticket
     }
 
-    /// An attempt has ended.
+    /// Handles the end of an attempt: checks its outcome, and retries the job or lets the client continue.
     pub(super) fn ended(
         &mut self,
         cluster: &mut Cluster,

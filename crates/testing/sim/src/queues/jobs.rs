@@ -1,4 +1,5 @@
-//! What these clients ask: steps on the keys of a place, sent as commands, in scripts, or both in a transaction.
+//! Generates the operations of the `queues` workload. A *job* is one client operation: steps on a key group, sent as
+//! plain commands, inside Lua scripts, or both in one transaction.
 
 use bytes::Bytes;
 use quorate_proto::Run;
@@ -12,12 +13,12 @@ use crate::rng::Rng;
 pub(super) const CHANNEL: &str = "news-of-jobs";
 /// The most entries of a stream.
 pub(super) const ENTRIES_MAX: usize = 12;
-/// Bytes of an element that spreads its list over rows.
+/// The size of an element that forces its list into the multi-row encoding.
 const SPREADING_BYTES: usize = 4200;
-/// The seed of a job's commands is its number and this, which no other client's has.
+/// A job's seed is this plus its number. No other workload has seeds this high.
 pub(super) const SEEDS: u64 = 1 << 48;
 
-/// Runs the commands that it is given, each behind the number of its words, and then ends as its first argument says.
+/// Runs the commands in its arguments, each preceded by its word count, and then ends as its first argument says.
 pub(super) const SCRIPT: &str = "local replies, at = {}, 2
 while at <= #ARGV do
   local last = at + ARGV[at]
@@ -29,17 +30,17 @@ while ARGV[1] == 'Loop' do end
 if ARGV[1] == 'Grow' then return #string.rep('x', 4000000) end
 return replies";
 
-/// Keys that are used together: they have one hash tag, in one database.
+/// Keys that are used together: one hash tag in one database.
 #[derive(Clone, Debug)]
 pub(super) struct Place {
     pub(super) tag: String,
     pub(super) database: u8,
 }
 
-/// Workers wait on the first two lists. The third is for the last phase.
+/// Workers block on the first two lists. The third is for the liveness phase.
 pub(super) const LISTS: usize = 3;
 
-/// One command. Lists are named by their number, and all that is stored by a token that is used once.
+/// One command. Lists are identified by number, and every stored value is a unique token.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Step {
     Publish(u64),
@@ -55,14 +56,14 @@ pub(super) enum Step {
     Add(u64),
     MakeGroup,
     Acknowledge(String),
-    /// Makes a key that lives for so many milliseconds.
+    /// Creates a key that expires after this many milliseconds. This workload calls such a key a lease.
     Lease(u64, u64),
-    /// Asks for the deadline of the key that the step before has made.
+    /// Reads the expiry time of the key that the previous step created.
     Deadline(u64, u64),
     Release(u64),
-    /// Reads the counter, or how long one of the collections is.
+    /// Reads the counter, or the length of one of the collections.
     Look(usize),
-    /// Blocks for so many milliseconds, 0 for ever.
+    /// Blocks for this many milliseconds, or forever if 0.
     Await(Source, u64),
 }
 
@@ -85,7 +86,7 @@ pub(super) enum Source {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum End {
     Return,
-    /// With an error. What it has done stays.
+    /// With an error. The script's writes are kept.
     Raise,
     Loop,
     Grow,
@@ -190,7 +191,7 @@ impl Place {
     }
 }
 
-/// The token of the key that [`Step::Lease`] has made.
+/// The token in the name of a key that [`Step::Lease`] created.
 pub(super) fn lease_of(key: &[u8]) -> Option<u64> {
     str::from_utf8(key).ok()?.split_once("}lease")?.1.parse().ok()
 }
@@ -200,11 +201,11 @@ pub(super) fn look() -> Vec<Part> {
     (0..LOOKS).map(|which| Part::Plain(Step::Look(which))).collect()
 }
 
-/// Draws jobs.
+/// A generator of random jobs.
 #[derive(Default)]
 pub(super) struct Drafts {
     tokens: u64,
-    /// The newest key with a deadline.
+    /// The token of the newest expiring key.
     lease: u64,
 }
 
@@ -214,7 +215,7 @@ impl Drafts {
         self.tokens
     }
 
-    /// A write. One with a script begins with a message, by which its entry is found in the log.
+    /// Generates a write. A write with a script begins with a PUBLISH, by which its entry is found in the log.
     pub(super) fn write(&mut self, rng: &mut Rng) -> Vec<Part> {
         let first = Step::Publish(self.token());
         match rng.below(8) {
@@ -253,7 +254,7 @@ impl Drafts {
 
     fn steps(&mut self, rng: &mut Rng, end: End) -> Vec<Step> {
         let (token, list) = (self.token(), rng.below(2) as usize);
-        // The model learns from their replies what these have done.
+        // The model needs the replies of some steps, and a script that raises an error returns none.
         let shows_replies = end != End::Raise;
         vec![match rng.below(20) {
             0..=5 => {

@@ -1,5 +1,6 @@
-//! Judges the jobs by the logs. These tell which jobs ran and in which order, so nothing is searched for: the model must give
-//! every reply in that order, and the order must fit what the clients were told, and when.
+//! The checker for the jobs of the `queues` workload. The Raft logs show which jobs ran and in which order, so no
+//! search is needed. The model must produce every reply in that order, and the order must agree with the clients'
+//! answers and their times.
 
 use std::collections::BTreeMap;
 
@@ -19,10 +20,10 @@ const NOTHING: &str = "a script that is cut off leaves nothing";
 const ONCE: &str = "a job runs at most once";
 const ORDER: &str = "a connection's requests take effect in order";
 
-/// The state of a place after an entry.
+/// The state of a key group after an entry.
 struct Version {
     applied_us: u64,
-    /// From then on every read must show it: a client was told of it, or of a later one.
+    /// The time from which every read must see this version, because a client was told of it or of a later one.
     due_us: u64,
     look: [String; LOOKS],
 }
@@ -37,7 +38,7 @@ struct Effect {
 struct Replay<'a> {
     places: &'a [Place],
     jobs: &'a [Job],
-    /// By place.
+    /// By key group.
     models: Vec<Model>,
     versions: Vec<Vec<Version>>,
     effects: BTreeMap<usize, Effect>,
@@ -52,7 +53,7 @@ fn is_cut_off(part: &Part) -> bool {
     matches!(part, Part::Script(_, End::Loop | End::Grow))
 }
 
-/// The message with which a job begins.
+/// The token of the message that a job publishes first.
 fn first_message(job: &Job) -> Option<u64> {
     let step = match job.parts.first()? {
         Part::Plain(step) => step,
@@ -64,7 +65,7 @@ fn first_message(job: &Job) -> Option<u64> {
     }
 }
 
-/// With `stale_reads`, reads show nothing about time and are left out.
+/// Replays the log against the model. With `stale_reads`, reads need not be linearizable and are left out.
 pub(super) fn judge(
     places: &[Place],
     jobs: &[Job],
@@ -94,7 +95,7 @@ pub(super) fn judge(
                 }
                 None
             }
-            // A session has had the text of the script kept.
+            // This entry only stores the script's source.
             Op::Ran(_) if leaves(entry.answer).iter().eq([&digest]) => None,
             Op::Ran(ran) => {
                 let job = tokens(&ran.publications)
@@ -119,13 +120,13 @@ pub(super) fn judge(
 }
 
 impl Replay<'_> {
-    /// A lone PUBLISH in database 0 names no key, so it does not go through the log of its place. It waits for the commands
-    /// before it on its connection, but later ones do not wait for it.
+    /// A lone PUBLISH in database 0 names no key, so it does not go through its key group's log. It waits for the
+    /// earlier commands on its connection, but later ones do not wait for it.
     fn is_in_other_log(&self, job: &Job) -> bool {
         self.places[job.place].database == 0 && matches!(job.parts[..], [Part::Plain(Step::Publish(_))])
     }
 
-    /// Returns the new version.
+    /// Records a new version of a key group, and returns its number.
     fn changed(&mut self, place: usize, applied_us: u64) -> usize {
         self.versions[place].push(Version {
             applied_us,
@@ -154,7 +155,7 @@ impl Replay<'_> {
             return wrong(MODEL, job, &what);
         }
         if job.blocks() && reply == [NIL] {
-            // Another was faster, and it waits again.
+            // Another client took the element first, so this one blocks again.
             return Ok(());
         }
         for (nth, token) in effects.messages.iter().enumerate() {
@@ -191,7 +192,7 @@ impl Replay<'_> {
         }
     }
 
-    /// What a client was told is what the log has.
+    /// Checks that each client's outcome agrees with the log.
     fn check_outcomes(&mut self) -> Result<QueueCounts, Violation> {
         let (mut counts, look) = (QueueCounts::default(), jobs::look());
         for (at, job) in self.jobs.iter().enumerate() {
@@ -237,7 +238,8 @@ impl Replay<'_> {
         Ok(counts)
     }
 
-    /// A read shows a version that was current while it was under way, and a connection's jobs see or make ever newer ones.
+    /// Checks that each read saw a version that was current during the read, and that versions never decrease on a
+    /// connection.
     fn check_order(&self, stale_reads: bool) -> Result<(), Violation> {
         let mut newest: BTreeMap<u64, usize> = BTreeMap::new();
         let look = jobs::look();
@@ -245,7 +247,7 @@ impl Replay<'_> {
             let Some((answered_us, answer)) = &job.answer else {
                 continue;
             };
-            // A repeat may get the answer of an earlier connection.
+            // A retry may get the answer of an attempt on an earlier connection.
             let mut alone = 0;
             let newest = if job.attempts == 1 {
                 newest.entry(job.connection).or_default()

@@ -1,4 +1,5 @@
-//! The last phase. When the cluster is well, waits are served soon and in order, and every node gets every message.
+//! Liveness checks for the `queues` workload: in a healthy cluster, blocked clients are served promptly and in order,
+//! and every node receives every message.
 
 use quorate_proto::TopicKind;
 use quorate_store::ClientOutcome;
@@ -11,22 +12,22 @@ use crate::cluster::{Process, Ticket};
 use crate::violation::Violation;
 use crate::world::World;
 
-/// Within this time every job has ended. A wait that was lost on its way takes 12 seconds.
+/// The time within which every job must end. A blocking request that the network lost takes 12 seconds.
 const ENDED_US: u64 = 30_000_000;
-/// Enough for a few messages and syncs, and less than a promise lasts.
+/// Enough for a few messages and syncs, and shorter than the reservation of an element for a blocked client.
 const SOON_US: u64 = 400_000;
 /// Enough for a message and its answer.
 const REST_US: u64 = 80_000;
 const WAITERS: usize = 3;
 
 impl World {
-    /// Ends the jobs of the first phase, and then tries each place.
+    /// Ends the jobs of the safety phase, and then tests each key group.
     pub(crate) fn finish_queues(&mut self) -> Result<(), Violation> {
         let Some(places) = self.queues.clients.as_ref().map(|clients| clients.places.len()) else {
             return Ok(());
         };
         self.end_jobs()?;
-        // A late message holds up those behind it, and a long round all writes of its shard.
+        // A late message holds up those after it, and a long round of scripts holds up all writes of its shard.
         self.run_until(self.cluster.network.arrived_us())?;
         let until_us = self.now_us() + ENDED_US;
         self.wait("rounds end once faults have ended", until_us, 5_000, |world| {
@@ -42,7 +43,7 @@ impl World {
             for place in 0..places {
                 let elections = self.oracles.elections();
                 let lack = self.try_place(&nodes, place)?;
-                // Schedulers still move leaders, and then neither order nor time is promised.
+                // Schedulers still move leaders, and across a leader change neither order nor latency is guaranteed.
                 let is_disturbed = elections != self.oracles.elections() || self.is_over();
                 match lack {
                     None => self.cluster.sim.counts.queues.lines += 1,
@@ -55,7 +56,8 @@ impl World {
         Ok(())
     }
 
-    /// A node forwards writes under a session of its own. If a shard has forgotten that, the next one gets no answer.
+    /// Whether any shard has expired a session. Nodes forward writes under their own sessions, and the next write of an
+    /// expired one gets no answer.
     fn has_forgotten_sessions(&self) -> Result<bool, Violation> {
         for node in &self.cluster.nodes {
             for replica in &node.status {
@@ -97,7 +99,7 @@ impl World {
         clients.once(&mut self.cluster, &mut self.queues.tickets, (node, place), parts)
     }
 
-    /// What a job replies, if it does soon.
+    /// A job's reply, if it arrives within `SOON_US`.
     fn reply_soon(&mut self, ticket: Ticket) -> Result<Option<Vec<String>>, Violation> {
         let until_us = self.now_us() + SOON_US;
         while self.outcome(ticket).is_none() && self.now_us() < until_us && !self.is_over() {
@@ -119,7 +121,8 @@ impl World {
         self.reply_soon(ticket)
     }
 
-    /// Returns what was not as it must be under one leader.
+    /// Tests blocking pops and pub/sub on one key group. A returned violation only counts if no leader changed
+    /// meanwhile.
     fn try_place(&mut self, nodes: &[usize], place: usize) -> Result<Option<Violation>, Violation> {
         let lack =
             |property, what: String| Ok(Some(Violation::new(property, format!("place {place}: {what}"))));

@@ -1,4 +1,6 @@
-//! What nodes deliver to their subscribers, and what leaders send (rules E).
+//! The checker for pub/sub (rules E). It compares what leaders send and what nodes deliver with the Raft logs: only
+//! committed messages are delivered, at most once and in the order of their commands, and a leader sends every message
+//! that it retains to every connected store.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -15,10 +17,10 @@ const COMMITTED: &str = "only what is committed is delivered";
 const ONCE: &str = "messages are delivered once and in order";
 const IN_ORDER: &str = "a subscriber gets messages in the order of their commands";
 
-/// For how long a replica keeps messages at least.
+/// The minimum time for which a replica retains messages.
 const KEPT_US: u64 = 9_000_000;
 
-/// Where an entry is.
+/// The position of a log entry.
 pub(super) type Position = (ShardId, Index);
 
 /// What is known of one process.
@@ -26,12 +28,12 @@ pub(super) type Position = (ShardId, Index);
 struct Process {
     delivered: Vec<Published>,
     notices: Vec<Notice>,
-    /// The place of its subscriber's connection in [`Messages::subscriptions`], while it has one.
+    /// The index of the subscriber's current connection in [`Messages::subscriptions`], if it has one.
     subscription: Option<usize>,
     last: BTreeMap<ShardId, (Term, Index)>,
-    /// The entries that it has applied and that may publish, with its time.
+    /// The applied entries that may publish, with the node's monotonic time of applying.
     kept: VecDeque<(u64, Position)>,
-    /// For each store that is connected, those of them that were not sent on this connection.
+    /// For each connected store, the entries of `kept` that were not yet sent on this connection.
     owed: BTreeMap<StoreId, BTreeSet<Position>>,
 }
 
@@ -40,36 +42,36 @@ pub(crate) struct Messages {
     processes: BTreeMap<usize, Process>,
     /// The messages of each entry that any node has delivered, and when the first did.
     delivered: BTreeMap<Position, (u64, Vec<u64>)>,
-    /// The entry by which each key with a deadline has expired.
+    /// The entry that expired each key.
     expired: BTreeMap<u64, Position>,
-    /// Entries that a leader has not sent to a store. That is right if they turn out to publish nothing.
+    /// Entries that a leader did not send to a store. That is only correct if they turn out to publish nothing.
     unsent: BTreeMap<Position, (usize, StoreId, u64)>,
-    /// Each connection that a subscriber has had: its node, and what it has got.
+    /// Every connection of a subscriber: its node, and what it received.
     subscriptions: Vec<(usize, Vec<Publication>)>,
-    /// The last time at which a shard's leader did not know the version from which on messages are ordered.
+    /// The last time at which some leader did not yet have the cluster version that guarantees message order.
     unordered_us: u64,
     pub(super) late: u64,
 }
 
-/// What the client knows that has published a message.
+/// What the publisher of a message knows.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Publisher {
-    /// When it first sent its command, and when it had the reply; `u64::MAX` if never.
+    /// When the client first sent its command. `answered_us` is when it got the reply, or `u64::MAX`.
     pub(super) sent_us: u64,
     pub(super) answered_us: u64,
-    /// The keys that it works on, if any, and the message's place among those of all commands on them.
+    /// The key group of the command, if any. `order` is the message's position among that group's messages.
     pub(super) place: Option<usize>,
     pub(super) order: (usize, usize),
 }
 
-/// What the logs say.
+/// The messages and expiring keys according to the logs.
 #[derive(Default)]
 pub(super) struct Committed {
     /// The messages of each entry that has some, and when it was first applied.
     pub(super) messages: BTreeMap<Position, (u64, Vec<u64>)>,
     /// By the token of the message.
     pub(super) publishers: BTreeMap<u64, Publisher>,
-    /// The keys with deadlines that were made and not deleted in time.
+    /// The expiring keys that were created and not deleted before they expired.
     pub(super) leases: BTreeSet<u64>,
 }
 
@@ -104,14 +106,15 @@ impl Messages {
         own.map(|(_, got)| &got[..])
     }
 
-    /// How many messages of the clients have reached subscribers while their order was promised.
+    /// How many messages reached subscribers while their order was guaranteed.
     pub(super) fn ordered(&self, committed: &Committed) -> u64 {
         let got = self.subscriptions.iter().flat_map(|(_, got)| tokens(got));
         let publishers = got.filter_map(|token| committed.publishers.get(&token));
         publishers.filter(|own| own.sent_us > self.unordered_us).count() as u64
     }
 
-    /// Plays a node's subscriber during a turn. As in the server, a connection that is closed gets nothing of that turn.
+    /// Simulates a node's subscriber for one turn. As in the server, a connection that is closed gets nothing from that
+    /// turn.
     pub(super) fn listen(&mut self, now_us: u64, at: usize, node: &Node, turn: &Turn) {
         let mut stores = node.process.iter().flat_map(|process| process.stores());
         if node.status.iter().any(|replica| replica.role == Role::Leader)
@@ -157,7 +160,7 @@ impl Messages {
         self.processes.remove(&node);
     }
 
-    /// A node has delivered the messages of an entry.
+    /// Checks the delivery of an entry's messages on a node.
     pub(super) fn deliver(
         &mut self,
         now_us: u64,
@@ -194,7 +197,7 @@ impl Messages {
         Ok(())
     }
 
-    /// E1, E2: after its turn, a leader has sent all that it keeps on every connection that it has.
+    /// Notes the retained messages that a leader has not sent on all its connections by the end of a turn (E1, E2).
     pub(super) fn turned(&mut self, now_us: u64, at: usize, node: &Node, turn: &Turn) {
         let Process { kept, owed, .. } = self.processes.entry(at).or_default();
         while let Some(&(applied_us, old)) = kept.front()
@@ -242,7 +245,8 @@ impl Messages {
         }
     }
 
-    /// E9: no message comes behind one whose command was sent after its own was answered, or ran later on the same keys.
+    /// Checks that no message arrives after one whose command was sent after its own was answered, or ran later on the
+    /// same keys (E9).
     fn judge_order(&self, publishers: &BTreeMap<u64, Publisher>) -> Result<(), Violation> {
         for (node, got) in &self.subscriptions {
             let mut last_sent: Option<(u64, &Publisher)> = None;
@@ -264,7 +268,7 @@ impl Messages {
         Ok(())
     }
 
-    /// Compares with the logs. Returns the entries whose messages were delivered, and the keys that have expired.
+    /// Compares the deliveries with the logs. Returns the numbers of delivered entries and of expired keys.
     pub(super) fn judge(&self, committed: &Committed) -> Result<(u64, u64), Violation> {
         for (at, (delivered_us, messages)) in &self.delivered {
             let found = committed.messages.get(at);

@@ -1,13 +1,13 @@
-//! Scripts, blocking commands, streams and messages (rules X, W and E). Their clients draw from randomness of their own, so a
-//! seed without them is not changed.
+//! Workload and checkers for Lua scripts, blocking commands, streams and pub/sub (rules X, W and E). The clients have
+//! their own random stream, so seeds without them are unaffected.
 //!
 //! | file | subject |
 //! | --- | --- |
-//! | `tickets` | what was sent, and how it has ended |
-//! | `jobs`, `clients` | what is asked, and by whom |
-//! | `model`, `judge` | what jobs must reply |
-//! | `messages` | what is delivered and sent |
-//! | `last` | what must hold once the cluster is well |
+//! | `sent` | the commands that were sent, and their outcomes |
+//! | `jobs`, `clients` | the operations, and the clients that send them |
+//! | `model`, `checker` | the expected replies, and the comparison with the logs |
+//! | `messages` | the checker for pub/sub |
+//! | `liveness` | the checks of the liveness phase |
 
 mod clients;
 mod jobs;
@@ -31,7 +31,7 @@ use tickets::Tickets;
 pub(crate) struct Queues {
     pub(crate) tickets: Tickets,
     pub(crate) messages: Messages,
-    /// Those of the seed.
+    /// The random clients, if the plan has this workload.
     clients: Option<Clients>,
 }
 
@@ -61,7 +61,7 @@ impl Queues {
         Ok(())
     }
 
-    /// A process had a turn.
+    /// Checks the messages that a turn delivered and sent.
     pub(crate) fn turned(
         &mut self,
         cluster: &mut Cluster,
@@ -86,13 +86,12 @@ impl Queues {
         Ok(())
     }
 
-    /// A node died.
     pub(crate) fn lost(&mut self, node: usize) {
         self.tickets.lost(node);
         self.messages.lost(node);
     }
 
-    /// Judges all jobs and messages.
+    /// Runs the final checks on all jobs and messages.
     pub(crate) fn end(&self, witness: &Witness, stale_reads: bool) -> Result<QueueCounts, Violation> {
         let Some(clients) = &self.clients else {
             return Ok(QueueCounts::default());

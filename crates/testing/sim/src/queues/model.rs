@@ -1,4 +1,5 @@
-//! What the keys of a place hold, and what jobs reply. It shares no code with the product.
+//! The reference model of a key group for the `queues` workload: its state, and the replies of jobs. It shares no code
+//! with the store.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -10,7 +11,7 @@ use crate::judge::PADDING;
 
 pub(super) const NIL: &str = "nil";
 
-/// The values in a reply, in order. Of an error only the code counts, and of a long element only its token.
+/// Flattens a reply into its values. An error is reduced to its code, and a long element to its token.
 pub(super) fn leaves(answer: &Answer) -> Vec<String> {
     let Answer::Reply(reply) = answer else {
         return vec![format!("{answer:?}")];
@@ -45,10 +46,10 @@ pub(super) struct Model {
     ranked: BTreeSet<u64>,
     entries: VecDeque<(Id, u64)>,
     last_id: Id,
-    /// The last entry that the group has been given, if there is a group.
+    /// The last entry delivered to the consumer group, if there is one.
     group: Option<Id>,
     pending: BTreeSet<Id>,
-    /// The keys with deadlines that were not released. They may have expired.
+    /// The expiring keys that were not deleted. They may have expired.
     leases: BTreeSet<u64>,
 }
 
@@ -58,15 +59,16 @@ pub(super) struct Effects {
     pub(super) reply: Vec<String>,
     pub(super) messages: Vec<u64>,
     pub(super) leased: Vec<u64>,
-    /// The keys with deadlines that it has deleted in time.
+    /// The expiring keys that the job deleted before they expired.
     pub(super) released: Vec<u64>,
 }
 
-/// A job's entry.
+/// A job's log entry.
 pub(super) struct Entry<'a> {
     pub(super) place: &'a Place,
     pub(super) wall_ms: u64,
-    /// What it has replied. The model takes from it what it cannot know: ids, receivers, and whether a key has expired.
+    /// The actual reply. The model takes from it what it cannot predict: stream ids, receiver counts, and whether a key
+    /// had expired.
     pub(super) reply: &'a [String],
 }
 
@@ -145,7 +147,7 @@ impl Model {
                 effects.leased.push(*token);
                 "OK".into()
             }
-            // X3
+            // A script sees the wall time of its entry (X3).
             Step::Deadline(_, ms) => (entry.wall_ms + ms).to_string(),
             Step::Release(token) => {
                 let was_there = self.leases.remove(token) && seen == "1";

@@ -1,4 +1,5 @@
-//! The commands that these clients have sent, and how each has ended.
+//! Tracks the commands that the `queues` workload has sent, and their outcomes. A [`Ticket`] is an index into this
+//! table.
 
 use bytes::Bytes;
 use quorate_proto::{Run, Session};
@@ -9,7 +10,7 @@ use quorate_store::{Blocked, ClientOutcome, ClientRequest, Input, ReadFrom, Requ
 use crate::cluster::{CONNECTION_LOST, Cluster, Ticket};
 use crate::violation::Violation;
 
-/// These requests are counted from here, and so are their streams.
+/// The first request id and stream id of this workload.
 pub(crate) const FIRST: u64 = 1 << 61;
 
 /// A command or a transaction, as it reaches a node.
@@ -21,14 +22,14 @@ pub struct Commands {
     pub database: u8,
     /// The commands. In database 0 the first key decides where they go.
     pub run: Run,
-    /// Their identity under ONCE.
+    /// The session identity, for commands under ONCE.
     pub session: Option<Session>,
-    /// Milliseconds that a request may take, unless it waits.
+    /// The timeout in milliseconds, unless the command blocks.
     pub timeout_ms: u32,
 }
 
 impl Commands {
-    /// The command that stands for EVAL.
+    /// Builds the internal form of an EVAL command.
     #[must_use]
     pub fn eval(source: &str, keys: &[Bytes], args: &[Bytes]) -> Vec<Bytes> {
         let call = ScriptCall {
@@ -48,7 +49,7 @@ impl Commands {
         key.map_or(DATABASES_SLOT, |key| kv::slot_of(key))
     }
 
-    /// Milliseconds for which it blocks, 0 for ever.
+    /// The timeout of a blocking command in milliseconds, or 0 for none.
     pub(crate) fn blocks_ms(&self) -> Option<u64> {
         let command = self.run.commands.first().filter(|_| !self.run.is_transaction);
         Blocked::timeout_ms(command?)
@@ -64,7 +65,7 @@ impl Commands {
 
 struct Sent {
     node: usize,
-    /// What its client was told.
+    /// The outcome that the client got.
     outcome: Option<ClientOutcome>,
     /// Whether the node has answered. The client may have given up before.
     is_answered: bool,
@@ -143,18 +144,18 @@ impl Tickets {
         (ticket, Some(request))
     }
 
-    /// CLIENT UNBLOCK: a wait ends as if its time were over.
+    /// Sends CLIENT UNBLOCK, which ends a blocking command as if it had timed out.
     pub(super) fn unblock(cluster: &mut Cluster, ticket: Ticket) {
         cluster.unblock(id_of(ticket));
     }
 
-    /// A client's connection is gone, and its node does not notice: it goes on with the command.
+    /// Drops a client's connection without its node noticing, so the node continues with the command.
     pub(crate) fn vanish(&mut self, cluster: &mut Cluster, ticket: Ticket) {
         self.tell(ticket, CONNECTION_LOST);
         cluster.vanish(id_of(ticket));
     }
 
-    /// A client's connection is gone, and its node knows.
+    /// Closes a client's connection so that its node notices.
     pub(crate) fn hang_up(&mut self, cluster: &mut Cluster, ticket: Ticket) {
         self.tell(ticket, CONNECTION_LOST);
         cluster.hang_up(id_of(ticket));
@@ -174,7 +175,7 @@ impl Tickets {
         }
     }
 
-    /// A node answers a request.
+    /// Records a node's answer, and checks that it is the first.
     pub(crate) fn answered(
         &mut self,
         node: usize,
@@ -195,7 +196,7 @@ impl Tickets {
         Ok(())
     }
 
-    /// A node died, and its connections with it.
+    /// Ends the commands of a node that died, with unknown outcomes.
     pub(super) fn lost(&mut self, node: usize) {
         for at in 0..self.sent.len() {
             if self.sent[at].node == node {

@@ -1,22 +1,22 @@
-//! How a script has clients, and what they ask.
+//! The [`World`] methods with which a scripted test creates clients and makes calls.
 
 use super::call::{Call, CallId, ClientId, Ended, Operation, Program};
 use crate::violation::Violation;
 use crate::world::World;
 
 impl World {
-    /// Another client. It asks any node, and stays with one that answers.
+    /// Adds a client. It starts at a random node, and stays with a node that answers.
     pub fn client(&mut self, name: impl Into<String>) -> ClientId {
         self.callers.add(&mut self.cluster, name.into(), None)
     }
 
-    /// A client that runs a program from now on.
+    /// Adds a client that runs a program from now on.
     pub fn spawn(&mut self, name: impl Into<String>, program: impl Program + 'static) -> ClientId {
         let program: Box<dyn Program> = Box::new(program);
         self.callers.add(&mut self.cluster, name.into(), Some(program))
     }
 
-    /// Limits a client to some of the nodes; to none but all, if none are named.
+    /// Limits a client to some of the nodes. An empty list removes the limit.
     pub fn limit_client(&mut self, client: ClientId, nodes: &[usize]) {
         self.callers.limit(client, nodes);
     }
@@ -27,7 +27,7 @@ impl World {
         self.callers.history()
     }
 
-    /// Begins a call; it goes on while time passes.
+    /// Begins a call, which proceeds as virtual time passes.
     pub fn begin(&mut self, client: ClientId, call: Call) -> CallId {
         self.callers.begin(&mut self.cluster.sim, client, call)
     }
@@ -52,7 +52,7 @@ impl World {
         }
     }
 
-    /// Calls and lets time pass until it has ended.
+    /// Makes a call and lets time pass until it has ended.
     ///
     /// # Errors
     ///
@@ -62,11 +62,11 @@ impl World {
         self.finish(call)
     }
 
-    /// Lets time pass until every call has ended and every program.
+    /// Lets time pass until all calls and programs have ended.
     ///
     /// # Errors
     ///
-    /// The first property that does not hold; programs that are not done `within_us` are one.
+    /// The first property that does not hold, or if they have not ended after `within_us`.
     pub fn finish_programs(&mut self, within_us: u64) -> Result<(), Violation> {
         self.wait_until("all programs end", within_us, |world| world.callers.are_done())?;
         Ok(())

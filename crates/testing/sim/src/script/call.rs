@@ -1,11 +1,11 @@
-//! What a client of a script asks, and how it ends.
+//! The types for the calls of a scripted test's clients: requests, retry policies and results.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, ForwardBody, Op, Query, Session, SetCondition, SetExpiry};
 use quorate_storage::ShardId;
 use quorate_store::{RouteMode, Target, kv};
 
-/// A client of a script.
+/// A client of a scripted test.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ClientId(pub(super) usize);
 
@@ -13,36 +13,35 @@ pub struct ClientId(pub(super) usize);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct CallId(pub(super) usize);
 
-/// When a client asks again by itself, of another node if it may, until its call's time is over.
+/// When a client retries a call. Retries go to another node if possible, until the call's time is up.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Retry {
     /// One attempt.
     Never,
-    /// After an attempt that certainly changed nothing.
+    /// Only while every attempt has certainly changed nothing.
     IfRefused,
-    /// After any attempt that brought no answer. Right for reads, for writes that may run twice, and with a
-    /// session.
+    /// After any attempt without an answer. Suitable for reads, idempotent writes, and writes with a session.
     Always,
 }
 
-/// What a client asks.
+/// A request with its routing and retry settings.
 #[derive(Clone, Debug)]
 pub struct Call {
     /// The command.
     pub body: ForwardBody,
-    /// Where it goes.
+    /// The slot or shard that the command goes to.
     pub target: Target,
-    /// Which node is asked first; else the one that answered the client last.
+    /// The node to ask. By default, the node that last answered this client.
     pub via: Option<usize>,
     /// What the node does when another one leads.
     pub mode: RouteMode,
-    /// When it is asked again.
+    /// The retry policy.
     pub retry: Retry,
     /// Milliseconds that one attempt may take.
     pub attempt_ms: u32,
     /// Milliseconds after which the client gives up.
     pub within_ms: u64,
-    /// For exactly-once.
+    /// The session identity, for exactly-once execution.
     pub session: Option<Session>,
 }
 
@@ -63,7 +62,7 @@ impl Call {
         }
     }
 
-    /// Sets a key; asked again if need be, since setting it twice does no harm to one who sets it alone.
+    /// Sets a key. Always retried, which is harmless if no other client writes the key.
     #[must_use]
     pub fn put(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
         let key = Bytes::copy_from_slice(key.as_ref());
@@ -99,7 +98,7 @@ impl Call {
         Self::new(&key.clone(), ForwardBody::Write(Op::Delete { key })).retry(Retry::Always)
     }
 
-    /// Goes to a shard by its id.
+    /// Addresses a shard by its id.
     #[must_use]
     pub fn to_shard(mut self, shard: u64) -> Self {
         self.target = Target::Shard(ShardId(shard));
@@ -113,21 +112,21 @@ impl Call {
         self
     }
 
-    /// When it is asked again.
+    /// Sets the retry policy.
     #[must_use]
     pub fn retry(mut self, retry: Retry) -> Self {
         self.retry = retry;
         self
     }
 
-    /// How long it may take in all.
+    /// Sets the total timeout.
     #[must_use]
     pub fn within_ms(mut self, within_ms: u64) -> Self {
         self.within_ms = within_ms;
         self
     }
 
-    /// How long one attempt may take.
+    /// Sets the timeout of one attempt.
     #[must_use]
     pub fn attempt_ms(mut self, attempt_ms: u32) -> Self {
         self.attempt_ms = attempt_ms;
@@ -145,11 +144,11 @@ impl Call {
 /// How a call ended, as its client sees it.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Ended {
-    /// With an answer.
+    /// The call was answered.
     Done(Answer),
-    /// Certainly without effect.
+    /// The call certainly had no effect.
     NotApplied(String),
-    /// Unknown: it may have taken effect, may do so later, or never.
+    /// The call may have taken effect, or may do so later, or never.
     Unknown(String),
 }
 
@@ -163,7 +162,7 @@ impl Ended {
         }
     }
 
-    /// The bytes that were read; none if there is no answer, or the key is absent.
+    /// The bytes that were read. `None` if there is no answer or the key is absent.
     #[must_use]
     pub fn bytes(&self) -> Option<&[u8]> {
         match self {
@@ -179,29 +178,29 @@ impl Ended {
     }
 }
 
-/// A call in a history: what a checker needs to judge it. Times are true ones.
+/// A call in the history. Times are from the simulator's true clock.
 #[derive(Clone, Debug)]
 pub struct Operation {
     /// Who called.
     pub client: ClientId,
     /// What was asked.
     pub body: ForwardBody,
-    /// When.
+    /// When the call began.
     pub called_us: u64,
-    /// When it ended, and how; none while it is under way.
+    /// When and how the call ended. `None` while it is in progress.
     pub ended: Option<(u64, Ended)>,
-    /// For exactly-once: calls with the same one are one operation.
+    /// The session identity. Calls with the same identity are one operation.
     pub session: Option<Session>,
-    /// Attempts that brought no answer and may have taken effect each for itself: writes without a session.
+    /// The number of unanswered attempts without a session, each of which may have taken effect separately.
     pub open_attempts: u64,
 }
 
 /// What a program does next.
 #[derive(Clone, Debug)]
 pub enum Next {
-    /// Calls.
+    /// Makes a call.
     Call(Box<Call>),
-    /// Waits so many microseconds.
+    /// Waits this many microseconds.
     Sleep(u64),
     /// Does nothing more.
     End,

@@ -1,5 +1,5 @@
-//! The clients of a script. Between a client and a node lies a link of its own, which takes its time and may
-//! lose the request or the answer; a client may be limited to some of the nodes.
+//! The clients of a scripted test, with their retry logic. Each client has its own simulated links to the nodes, which
+//! delay and may lose requests and answers. Requests go straight to the store, not through a Redis session.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,30 +10,30 @@ use crate::cluster::{CallStep, Cluster, Event, Sim, node_of};
 use crate::rng::Rng;
 use crate::violation::Violation;
 
-/// Requests of scripts are counted from here, those of the built-in load from zero.
+/// The first request id of scripted clients. The key-value workload counts from zero.
 pub(crate) const FIRST: u64 = 1 << 62;
-/// How much longer than its node a client waits for an attempt, in microseconds.
+/// How much longer than the node's own timeout a client waits for an attempt, in microseconds.
 const GRACE_US: u64 = 200_000;
-/// What a client waits before it asks again, in microseconds, at most.
+/// The longest pause before a retry, in microseconds.
 const PAUSE_US_MAX: u64 = 20_000;
 
 struct Client {
     name: String,
     rng: Rng,
-    /// The node that it asks, unless a call says otherwise.
+    /// The node to ask, unless a call names one.
     node: usize,
-    /// The nodes that it may ask; all if none are named.
+    /// The nodes that the client can reach. Empty means all.
     reach: BTreeSet<usize>,
     program: Option<Box<dyn Program>>,
 }
 
 struct CallState {
     call: Call,
-    /// Counts attempts; what belongs to an earlier one is void.
+    /// Counts attempts. Events of earlier attempts are ignored.
     attempt: u64,
     node: usize,
     until_us: u64,
-    /// An attempt of it may have taken effect.
+    /// Whether some attempt may have taken effect.
     is_open: bool,
 }
 
@@ -44,7 +44,7 @@ struct Pending {
     node: usize,
 }
 
-/// All clients of a script.
+/// All clients of a scripted test.
 #[derive(Default)]
 pub(crate) struct Callers {
     clients: Vec<Client>,
@@ -55,7 +55,7 @@ pub(crate) struct Callers {
 }
 
 impl Callers {
-    /// How long the calls that are under way may take from now on.
+    /// The longest time that the calls in progress may still take.
     pub(crate) fn longest_us(&self, now_us: u64) -> u64 {
         let open = self.history.iter().zip(&self.calls);
         open.filter(|(operation, _)| operation.ended.is_none())
@@ -64,7 +64,7 @@ impl Callers {
             .unwrap_or_default()
     }
 
-    /// Programs make no more calls.
+    /// Stops all programs from making further calls.
     pub(crate) fn stop_programs(&mut self) {
         for client in &mut self.clients {
             client.program = None;
@@ -84,12 +84,12 @@ impl Callers {
         &self.history
     }
 
-    /// Whether every call has ended and every program.
+    /// Whether all calls and programs have ended.
     pub(super) fn are_done(&self) -> bool {
         self.under_way() == 0 && self.clients.iter().all(|client| client.program.is_none())
     }
 
-    /// Another client, which asks any node and stays with one that answers; it runs a program if it has one.
+    /// Adds a client, and starts its program if it has one.
     pub(super) fn add(
         &mut self,
         cluster: &mut Cluster,
@@ -112,12 +112,12 @@ impl Callers {
         ClientId(client)
     }
 
-    /// Limits a client to some of the nodes; to none but all, if none are named.
+    /// Limits a client to some of the nodes. An empty list removes the limit.
     pub(super) fn limit(&mut self, client: ClientId, nodes: &[usize]) {
         self.clients[client.0].reach = nodes.iter().copied().collect();
     }
 
-    /// Begins a call; it goes on while time passes.
+    /// Begins a call, which proceeds as virtual time passes.
     pub(super) fn begin(&mut self, sim: &mut Sim, client: ClientId, call: Call) -> CallId {
         let id = CallId(self.calls.len());
         self.history.push(Operation {
@@ -139,7 +139,7 @@ impl Callers {
         id
     }
 
-    /// A call goes on.
+    /// Handles an event of a call.
     pub(crate) fn go_on(&mut self, cluster: &mut Cluster, step: CallStep) {
         match step {
             CallStep::Next { client } => self.next_of_program(&mut cluster.sim, client, None),
@@ -160,7 +160,7 @@ impl Callers {
             CallStep::TimedOut { call, attempt } if self.is_current(call, attempt) => {
                 self.attempt_failed(cluster, call, true, "no answer came in time".into());
             }
-            // Of an attempt that the client gave up.
+            // The client has already given up on this attempt.
             CallStep::Answer { .. } | CallStep::Broken { .. } | CallStep::TimedOut { .. } => {}
         }
     }
@@ -238,7 +238,7 @@ impl Callers {
         cluster.input(node, Input::Client(request));
     }
 
-    /// A node answers a request of a script.
+    /// Sends a node's answer on its way to the client.
     pub(crate) fn answered(
         &mut self,
         sim: &mut Sim,
@@ -270,7 +270,7 @@ impl Callers {
         Ok(())
     }
 
-    /// A node died; its clients' connections break.
+    /// Breaks the client connections of a node that died.
     pub(crate) fn lost(&mut self, sim: &mut Sim, node: usize) {
         self.pending.retain(|_, pending| {
             if pending.node != node {
@@ -304,7 +304,7 @@ impl Callers {
         }
     }
 
-    /// An attempt brought no answer: the next one goes to another node.
+    /// Handles an attempt without an answer. The retry goes to another node, unless the call names one.
     fn attempt_failed(&mut self, cluster: &mut Cluster, call: usize, may_be_applied: bool, why: String) {
         let client = &mut self.clients[self.history[call].client.0];
         let state = &mut self.calls[call];
@@ -330,7 +330,7 @@ impl Callers {
             Retry::Always => true,
         };
         if may_retry && sim.now_us + pause_us < state.until_us {
-            // What comes of the attempt that ended here is void.
+            // Ignore any further events of the attempt that just ended.
             state.attempt += 1;
             sim.after(pause_us, Event::Call(CallStep::Attempt { call }));
         } else if state.is_open {

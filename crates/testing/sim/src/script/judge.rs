@@ -1,4 +1,4 @@
-//! What the clients of a script saw, judged by the linearizability checker (H-06).
+//! Checks the history of a scripted test's clients for linearizability (H-06).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use crate::linearizability::{self, Budget, History, Outcome, Unit, Verdict};
 use crate::violation::Violation;
 use crate::world::World;
 
-/// Steps and bytes only: a verdict must not depend on the machine.
+/// There is no time limit, because the verdict must not depend on the machine.
 const BUDGET: Budget = Budget {
     steps: 20_000_000,
     bytes: 512 << 20,
@@ -19,18 +19,18 @@ const BUDGET: Budget = Budget {
 };
 
 impl World {
-    /// What the clients of the script saw, for the linearizability checker. Keys that were changed by commands
-    /// which the checker's model does not know are left out; so is everything if a shard was flushed.
+    /// The history of the scripted clients. Keys that were changed by commands which the checker's model does not cover
+    /// are left out. The history is empty if a shard was flushed.
     #[must_use]
     pub fn script_history(&self) -> History {
         history(self.history(), self.cluster.sim.plan.leases_may_lie())
     }
 
-    /// Judges what the clients of the script saw so far. Returns why it cannot be judged, if it cannot.
+    /// Checks the scripted clients' history so far. Returns the reason if the checker cannot decide.
     ///
     /// # Errors
     ///
-    /// When it is not linearizable.
+    /// When the history is not linearizable.
     pub fn check_history(&self) -> Result<Option<String>, Violation> {
         match self
             .load
@@ -47,8 +47,8 @@ impl World {
     }
 }
 
-/// Calls of the same write under the same identity are one: it began with the first, and ended with the first answer.
-/// Other answers stay operations of their own, which cannot all be.
+/// Merges calls of the same write with the same session identity into one operation, from the first call to the first
+/// answer. A different answer stays a separate operation, which the checker then rejects.
 fn merged(calls: &[Operation]) -> Vec<Operation> {
     let mut found: Vec<Operation> = Vec::new();
     let mut places: BTreeMap<(u128, u64, u32), usize> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! The state of the cluster as a script sees it, and waiting for one.
+//! The [`World`] methods with which a scripted test inspects the cluster and waits for conditions.
 
 use quorate_raft::{Role, Term};
 use quorate_storage::{ShardId, StoreId};
@@ -8,7 +8,7 @@ use crate::cluster::Traffic;
 use crate::violation::Violation;
 use crate::world::World;
 
-/// How often a condition is looked at, in virtual microseconds.
+/// How often a condition is polled, in virtual microseconds.
 const LOOK_US: u64 = 1_000;
 /// How long an election may take, in election timeouts.
 const ELECTION_TIMEOUTS: u64 = 20;
@@ -24,11 +24,11 @@ impl World {
         self.run_until(self.now_us() + us)
     }
 
-    /// Lets time pass until `is_so`, but not longer than `within_us`. Returns how long it took.
+    /// Lets time pass until `is_so` returns true. Returns how long that took.
     ///
     /// # Errors
     ///
-    /// The first property that does not hold; `what` that did not come about is one.
+    /// The first property that does not hold, or a violation named `what` after `within_us`.
     pub fn wait_until(
         &mut self,
         what: &'static str,
@@ -56,7 +56,7 @@ impl World {
         self.wait_until("a leader is elected", within_us, |world| {
             world.followed_leader(shard).is_some()
         })?;
-        // It was awaited.
+        // The wait above has made sure that there is one.
         Ok(self.followed_leader(shard).unwrap_or_default())
     }
 
@@ -71,7 +71,7 @@ impl World {
         })
     }
 
-    /// Lets time pass until every replica on a node that is up stands where the others do, with nothing to apply.
+    /// Lets time pass until all running replicas of a shard have the same last index and have applied it.
     ///
     /// # Errors
     ///
@@ -102,19 +102,19 @@ impl World {
         self.cluster.nodes[node].is_up()
     }
 
-    /// Each replica of a node after its last turn; empty while it is down.
+    /// The status of each replica of a node after its last turn. Empty while the node is down.
     #[must_use]
     pub fn status(&self, node: usize) -> &[ReplicaStatus] {
         &self.cluster.nodes[node].status
     }
 
-    /// A shard's replica on a node after its last turn; none while the node is down.
+    /// The status of a shard's replica on a node after its last turn. `None` while the node is down.
     #[must_use]
     pub fn replica(&self, node: usize, shard: u64) -> Option<&ReplicaStatus> {
         self.cluster.replica(node, shard)
     }
 
-    /// Every shard, the controller's and those that came by splits included.
+    /// Every shard, including the controller's and those created by splits.
     #[must_use]
     pub fn shards(&self) -> &[u64] {
         self.cluster.shards()
@@ -127,7 +127,7 @@ impl World {
         (slots.start, slots.end)
     }
 
-    /// The stores that hold a shard, by its leader's word.
+    /// The stores that hold a shard, according to its leader.
     #[must_use]
     pub fn holders(&self, shard: u64) -> Vec<StoreId> {
         self.cluster.holders(shard)
@@ -139,7 +139,7 @@ impl World {
         self.cluster.leader_of(shard)
     }
 
-    /// Every node that takes itself for a shard's leader, with its term.
+    /// Every node that believes it leads a shard, with its term.
     #[must_use]
     pub fn leaders(&self, shard: u64) -> Vec<(usize, Term)> {
         let leads = |node| {
@@ -149,7 +149,7 @@ impl World {
         (0..self.node_count()).filter_map(leads).collect()
     }
 
-    /// The leader that a majority of the replicas that it knows of follow in its term, itself included.
+    /// The leader whom a majority of the shard's replicas follow in its term, counting itself.
     #[must_use]
     pub fn followed_leader(&self, shard: u64) -> Option<usize> {
         self.leaders(shard).into_iter().find_map(|(leader, term)| {
@@ -164,8 +164,8 @@ impl World {
         })
     }
 
-    /// Whether a shard is held by these nodes alone, all of them voters with the leader's state, and nothing is under
-    /// way.
+    /// Whether exactly these nodes hold a shard, all with the leader's configuration and applied index, and no change
+    /// is in progress.
     #[must_use]
     pub fn is_held_by(&self, shard: u64, nodes: &[usize]) -> bool {
         self.cluster.is_held_by(shard, nodes)
@@ -225,7 +225,7 @@ impl World {
         bytes.map(Some).map_err(Violation::unreadable)
     }
 
-    /// What a node's own engine holds under a key, in the data of a shard, whether or not clients may read it
+    /// Reads a key directly from a node's engine, bypassing Raft.
     /// there.
     ///
     /// # Errors
@@ -243,7 +243,7 @@ impl World {
         Ok(stored.map(|stored| stored.payload.to_vec()))
     }
 
-    /// What a node's store counts for its operators; none while it is down.
+    /// A node's metric counters. `None` while the node is down.
     #[must_use]
     pub fn counters(&self, node: usize) -> Option<&Counters> {
         self.cluster.nodes[node]
@@ -267,7 +267,7 @@ impl World {
             && processes.all(|process| process.stores().all(|store| store.unconverted_shards() == 0))
     }
 
-    /// For how long a node's state engine has stood still, if its store thinks so.
+    /// How long a node's state engine has been stalled, if its store considers it stalled.
     #[must_use]
     pub fn engine_stalled_us(&self, node: usize) -> Option<u64> {
         let process = self.cluster.nodes[node].process.as_ref();

@@ -1,4 +1,5 @@
-//! Scripted worlds: a test decides what happens when, on virtual time, and looks at what came of it.
+//! Scripted tests: a test drives a simulated cluster step by step on virtual time, and inspects the result. ("Script"
+//! here does not mean Lua.)
 //!
 //! ```
 //! use quorate_sim::{Call, Setup};
@@ -17,19 +18,19 @@
 //!
 //! | file | subject |
 //! | --- | --- |
-//! | `setup` | the cluster and its surroundings, before the start |
-//! | `call`, `ask`, `clients` | named clients, one call at a time or as programs, over links that lose and delay |
-//! | `steer` | nodes, disks, clocks, network, and what becomes of single messages |
-//! | `recovery` | stores that are gone for good, and shards without their majority |
-//! | `session` | sessions of named clients, and the tables that remember them |
-//! | `judge` | whether what the clients saw is linearizable |
-//! | `operate` | what an operator asks, and what the controller told |
-//! | `queues` | Lua scripts, commands that block, and subscribers |
-//! | `transactions` | connections that speak RESP |
-//! | `look` | the state of the cluster, and waiting for one |
+//! | `setup` | the builder for the cluster |
+//! | `call`, `ask`, `clients` | named clients that make single calls or run programs, over lossy links |
+//! | `inject` | faults of nodes, disks, clocks, the network and single messages |
+//! | `recovery` | permanently lost stores, and unsafe recovery |
+//! | `session` | exactly-once sessions |
+//! | `checker` | the linearizability check of the clients' history |
+//! | `operate` | administrative requests, and the controller's state |
+//! | `queues` | Lua scripts, blocking commands and pub/sub |
+//! | `transactions` | raw RESP connections |
+//! | `inspect` | inspecting the cluster, and waiting for conditions |
 //!
-//! Nodes are counted from 0. All that the oracles check is checked here as well; every method that lets time
-//! pass fails with the first property that does not hold.
+//! Nodes are numbered from 0. All oracles run here too, and every method that lets time pass fails with the first
+//! property that does not hold.
 
 mod ask;
 mod call;

@@ -1,4 +1,4 @@
-//! What a script asks as an operator, and what the controller told.
+//! The [`World`] methods with which a scripted test acts as an operator and inspects the controller.
 
 use quorate_controller::{Voters, Zones};
 use quorate_proto::{
@@ -11,18 +11,18 @@ use crate::operators::Wish;
 use crate::world::World;
 
 impl World {
-    /// Asks a node for a change of a shard's replicas. Nothing happens while that is down.
+    /// Asks a node for a change of a shard's replicas. Does nothing if the node is down.
     pub fn wish(&mut self, node: usize, shard: u64, wish: Manage) -> RequestId {
         self.operators.shards.ask(&mut self.cluster, node, shard, wish)
     }
 
-    /// Asks a node to split a shard at a slot, with ids that nothing had, for so many replicas.
+    /// Asks a node to split a shard at a slot, with fresh ids for `replicas` replicas.
     pub fn split(&mut self, node: usize, shard: u64, slot: u16, replicas: u64) -> RequestId {
         let split = self.operators.shards.split(slot, replicas);
         self.wish(node, shard, split)
     }
 
-    /// Sends any request through a node, once. No judge sees it.
+    /// Sends any request through a node, once. No checker sees it.
     pub fn request(&mut self, node: usize, target: Target, body: ForwardBody) -> RequestId {
         self.operators
             .shards
@@ -49,7 +49,7 @@ impl World {
         process.map_or(Vec::new(), |process| process.last().store.regions(space))
     }
 
-    /// What became of a wish or a request, once it is known.
+    /// The outcome of an operator's request, once it is known.
     #[must_use]
     pub fn told(&self, id: RequestId) -> Option<&ClientOutcome> {
         self.operators.shards.ended(id)
@@ -61,8 +61,8 @@ impl World {
         self.cluster.shard_map(self.cluster.controller_leader()?)
     }
 
-    /// The zones whose loss would stop a shard, as operators are told. None if the cluster has no zones, or while the
-    /// controller's leader does not know all stores and shards.
+    /// The zones whose loss would stop a shard, as reported to operators. `None` if the cluster has no zones, or while
+    /// the controller's leader does not know all stores and shards.
     #[must_use]
     pub fn zones_at_risk(&self) -> Option<Vec<String>> {
         let leader = self.cluster.controller_leader()?;
@@ -98,32 +98,33 @@ impl World {
             .set_service(&mut self.cluster, store, Service::Draining);
     }
 
-    /// The newest config, as the engine beside the controller's leader holds it; none while no node leads.
+    /// The newest config, read from the engine of the controller's leader. `None` while there is no leader.
     #[must_use]
     pub fn config(&self) -> Option<Config> {
         let controller = self.cluster.controller_on(self.cluster.controller_leader()?)?;
         Some(controller.history().newest().clone())
     }
 
-    /// A node asks the controller for so many ids, or for the cluster to begin again. Nothing happens while it is down.
+    /// Makes a node ask the controller for `count` ids, or with `None` for a second bootstrap. Does nothing if the node
+    /// is down.
     pub fn ask_for_ids(&mut self, node: usize, count: Option<u32>) {
         let wish = count.map_or(Wish::Begin, Wish::Ids);
         self.operators.ids.ask(&mut self.cluster, node, wish);
     }
 
-    /// A node asks the controller for so many timestamps. Nothing happens while it is down.
+    /// Makes a node ask the controller for `count` timestamps. Does nothing if the node is down.
     pub fn ask_for_timestamps(&mut self, node: usize, count: u32) {
         let wish = Wish::Timestamps(count);
         self.operators.ids.ask(&mut self.cluster, node, wish);
     }
 
-    /// Runs of ids that the controller gave, and what it was asked and has not answered.
+    /// The number of id ranges that the controller allocated, and the number of unanswered requests.
     #[must_use]
     pub fn ids_given(&self) -> (u64, usize) {
         (self.operators.ids.given(), self.operators.ids.under_way())
     }
 
-    /// Runs of timestamps that the controller gave.
+    /// The number of timestamp ranges that the controller allocated.
     #[must_use]
     pub fn timestamps_given(&self) -> u64 {
         self.operators.ids.timestamps_given()

@@ -1,4 +1,4 @@
-//! Connections that send commands as they are, also Lua scripts and commands that block, and what subscribers get.
+//! The [`World`] methods for scripted tests of Lua scripts, blocking commands and pub/sub.
 
 use quorate_proto::{Feature, Publication, Published, Topic};
 use quorate_store::kv::KeyEvents;
@@ -11,7 +11,7 @@ use crate::violation::Violation;
 use crate::world::World;
 
 impl World {
-    /// Lets time pass until the cluster has switched to a version with scripts, waits and messages.
+    /// Lets time pass until the cluster has switched to a version with scripts, blocking commands and pub/sub.
     ///
     /// # Errors
     ///
@@ -22,10 +22,10 @@ impl World {
         })
     }
 
-    /// Commands reach a node's store as one request, so that a scene decides exactly what is in it.
+    /// Hands commands to a node's store as one request, so that the test decides exactly what the request contains.
     ///
-    /// A blocking command needs a session, and goes on a real connection. Waiters are served in the order of their nodes'
-    /// wall clocks, so the node's is set right first.
+    /// A blocking command needs a session, and goes on a real connection. Blocked clients are served in the order of
+    /// their nodes' wall clocks, so the node's wall clock is corrected first.
     pub fn send(&mut self, node: usize, commands: Commands) -> Ticket {
         let (cluster, tickets) = (&mut self.cluster, &mut self.queues.tickets);
         if commands.blocks_ms().is_none() {
@@ -35,38 +35,38 @@ impl World {
         tickets.send(cluster, node, commands)
     }
 
-    /// How commands have ended, once they have.
+    /// The outcome of commands, once they have ended.
     #[must_use]
     pub fn outcome(&self, ticket: Ticket) -> Option<&ClientOutcome> {
         self.queues.tickets.outcome(ticket)
     }
 
-    /// The connection of a command is closed, and its node knows.
+    /// Closes the connection of a command so that its node notices.
     pub fn hang_up(&mut self, ticket: Ticket) {
         self.queues.tickets.hang_up(&mut self.cluster, ticket);
     }
 
-    /// The connection of a command is gone, and its node does not notice.
+    /// Drops the connection of a command without its node noticing.
     pub fn vanish(&mut self, ticket: Ticket) {
         self.queues.tickets.vanish(&mut self.cluster, ticket);
     }
 
-    /// Rounds of scripts that begin from now on take so long.
+    /// Fixes the duration of future rounds of scripts.
     pub fn set_round_us(&mut self, us: u64) {
         self.cluster.sim.plan.round_us = Some(us);
     }
 
-    /// Jobs that begin from now on take so long.
+    /// Fixes the duration of future background jobs.
     pub fn set_job_us(&mut self, us: u64) {
         self.cluster.sim.plan.job_us = Some(us);
     }
 
-    /// So many clients of a node subscribe to a topic.
+    /// Sets the number of a node's subscribers to a topic.
     pub fn subscribe(&mut self, node: usize, topic: Topic, count: u32) {
         self.cluster.input(node, Input::Subscribers { topic, count });
     }
 
-    /// A client of a node sets which events of keys are published.
+    /// Sets through a node which keyspace notifications are published.
     pub fn set_key_events(&mut self, node: usize, events: KeyEvents) {
         self.cluster.input(node, Input::KeyEvents(events));
     }
@@ -76,19 +76,22 @@ impl World {
         self.cluster.input(node, Input::Tracking(is_on));
     }
 
-    /// Asks a node to confirm the three above. [`World::told`] has the outcome.
+    /// Asks a node to confirm earlier calls of `subscribe`, `set_key_events` and `track`. [`World::told`] has the
+    /// outcome.
     pub fn confirm(&mut self, node: usize) -> RequestId {
         let id = self.operators.shards.next_id();
         self.cluster.input(node, Input::Confirm(id));
         id
     }
 
-    /// What a node has had for its subscribers and for the clients that track keys since the last call, beside messages.
+    /// Takes the notices, other than messages, that a node has produced for subscribers and for clients that track
+    /// keys.
     pub fn take_notices(&mut self, node: usize) -> Vec<Notice> {
         self.queues.messages.take_notices(node)
     }
 
-    /// What a node's subscriber has got on each of its connections. It connects again as soon as it is disconnected.
+    /// What a node's subscriber received on each of its connections. The subscriber reconnects as soon as it is
+    /// disconnected.
     pub fn subscriptions(&self, node: usize) -> impl Iterator<Item = &[Publication]> {
         self.queues.messages.subscriptions(node)
     }

@@ -1,4 +1,5 @@
-//! Stores that are gone for good, and shards that go on without their majority (docs/adr/0006).
+//! The [`World`] methods for scripted tests of unsafe recovery, in which shards continue after their majority is
+//! permanently lost (docs/adr/0006).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +15,8 @@ use crate::violation::Violation;
 use crate::world::World;
 
 impl World {
-    /// The machine of a node that is down is lost. If it comes back with its disks, it must neither serve nor be served; the
-    /// oracles do not look at it any more.
+    /// Declares a stopped node permanently lost. If it comes back with its disks, it must neither serve nor be served.
+    /// The oracles ignore it from then on.
     pub fn lose(&mut self, node: usize) {
         assert!(!self.is_up(node), "node {} runs", node + 1);
         self.cluster.nodes[node].is_gone = true;
@@ -29,7 +30,7 @@ impl World {
             .collect()
     }
 
-    /// What the controller's leader says would become of the shards without these nodes; none while no node leads.
+    /// The controller's dry run of a recovery without these nodes. `None` while the controller has no leader.
     #[must_use]
     pub fn losses(&self, lost: &[usize]) -> Option<Result<Vec<LossRow>, CommandError>> {
         let leader = self.cluster.controller_leader()?;
@@ -43,7 +44,7 @@ impl World {
         }
     }
 
-    /// Asks the controller to go on without these nodes, and with these shards as it said.
+    /// Asks the controller to continue without the `lost` nodes, and to recover `shards` as its dry run proposed.
     ///
     /// # Errors
     ///
@@ -62,13 +63,13 @@ impl World {
         self.ask(client, Call::new(b"", ForwardBody::Write(op)).to_shard(0))
     }
 
-    /// A shard goes on with what a node's log holds. What was committed and is not there is given up: the oracles take it
-    /// for never committed. Returns its positions.
+    /// Tells the oracles that a shard continues from this node's log. Committed entries that the log lacks are treated
+    /// as never committed. Returns their indexes.
     pub fn give_up(&mut self, shard: u64, node: usize) -> Vec<Index> {
         self.oracles.give_up((node, ShardId(shard)))
     }
 
-    /// A shard is begun anew: nothing of it is committed any more.
+    /// Tells the oracles that a shard starts again from nothing.
     pub fn give_up_all(&mut self, shard: u64) {
         self.oracles.give_up_all(ShardId(shard));
     }

@@ -1,4 +1,4 @@
-//! Sessions of a script's clients.
+//! Exactly-once sessions for the clients of scripted tests.
 
 use quorate_proto::{Session, SessionTotals};
 use quorate_request::{Numbers, session_id};
@@ -8,7 +8,7 @@ use crate::cluster::WALL_START_MS;
 use crate::violation::Violation;
 use crate::world::World;
 
-/// An open session, of a client that has one write under way at a time.
+/// An open session of a client that has one write in flight at a time.
 #[derive(Clone, Debug)]
 pub struct Opened {
     client: u128,
@@ -23,7 +23,7 @@ impl Opened {
         self.write(seq, seq)
     }
 
-    /// The identity of a write with a number of one's own.
+    /// The identity of a write with a sequence number that the test chooses.
     #[must_use]
     pub fn write(&self, seq: u64, lowest: u64) -> Session {
         Session {
@@ -46,7 +46,7 @@ impl World {
         }
     }
 
-    /// What a node's replica remembers of sessions; none while the node is down.
+    /// A replica's session totals. `None` while the node is down.
     ///
     /// # Errors
     ///

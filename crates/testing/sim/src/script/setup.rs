@@ -1,4 +1,4 @@
-//! The cluster and its surroundings, before the start.
+//! The builder for the cluster of a scripted test.
 
 use quorate_store::StoreOptions;
 use quorate_store::rsm::Policy;
@@ -7,18 +7,18 @@ use crate::plan::{Delays, Options, Plan, Profile};
 use crate::trace::Sink;
 use crate::world::World;
 
-/// A cluster to be. Unless told otherwise: one data shard, calm surroundings, ticks of 20 ms, elections after
-/// 200 ms, heartbeats every 40 ms, leases, log GC far away, and no clients but the script's.
+/// A builder for a simulated cluster. The defaults are one data shard, no faults, ticks of 20 ms, an election timeout
+/// of 200 ms, heartbeats every 40 ms, leases, no log compaction, and no random clients.
 #[derive(Clone, Debug)]
 pub struct Setup {
-    /// All that can be chosen; the methods set what scripts need most.
+    /// All parameters. The methods set the most common ones.
     pub plan: Plan,
     seed: u64,
     trace: Option<Sink>,
 }
 
 impl Setup {
-    /// A cluster of so many nodes.
+    /// A cluster of `nodes` nodes.
     #[must_use]
     pub fn new(nodes: u64) -> Self {
         let options = Options {
@@ -63,7 +63,7 @@ impl Setup {
         setup.no_log_gc()
     }
 
-    /// Another seed: other moments of everything that is left to chance. With an even one, nodes have three workers.
+    /// Sets the seed. With an even seed, nodes have three workers.
     #[must_use]
     pub fn seed(mut self, seed: u64) -> Self {
         self.seed = seed;
@@ -71,21 +71,21 @@ impl Setup {
         self
     }
 
-    /// So many data shards.
+    /// Sets the number of data shards.
     #[must_use]
     pub fn shards(mut self, shards: u16) -> Self {
         self.plan.shards = shards;
         self
     }
 
-    /// So many replicas of each data shard; otherwise every node has one.
+    /// Sets the number of replicas of each data shard. By default every node has one.
     #[must_use]
     pub fn replicas(mut self, replicas: u8) -> Self {
         self.plan.replicas = replicas;
         self
     }
 
-    /// The controller's schedulers work, and look at the cluster every 200 ms.
+    /// Turns the controller's schedulers on, with a round every 200 ms.
     #[must_use]
     pub fn scheduled(mut self) -> Self {
         self.plan.store.schedule = Some(Policy {
@@ -104,21 +104,21 @@ impl Setup {
         self
     }
 
-    /// Leases or a round to a quorum for every read.
+    /// Chooses between lease reads and a read index round for every read.
     #[must_use]
     pub fn leases(mut self, leases: bool) -> Self {
         self.plan.store.leases = leases;
         self
     }
 
-    /// A read or an entry that touches more rows becomes a job.
+    /// Sets the number of rows above which a read or an entry runs as a background job.
     #[must_use]
     pub fn work_rows(mut self, rows: u64) -> Self {
         self.plan.store.work_rows_max = rows;
         self
     }
 
-    /// Log GC beyond so many bytes of entries a shard.
+    /// Compacts a shard's log when it exceeds this many bytes.
     #[must_use]
     pub fn log_bytes(mut self, bytes: u64) -> Self {
         self.plan.store.log_retention_bytes = bytes;
@@ -126,14 +126,14 @@ impl Setup {
         self
     }
 
-    /// Log GC beyond so many entries a shard.
+    /// Compacts a shard's log when it exceeds this many entries.
     #[must_use]
     pub fn log_entries(mut self, entries: u64) -> Self {
         self.plan.store.log_retention_entries = entries;
         self
     }
 
-    /// No log GC in any history that a test can make.
+    /// Raises the log's limits so far that it is never compacted.
     #[must_use]
     pub fn no_log_gc(mut self) -> Self {
         self.plan.store.log_retention_bytes = 1 << 40;
@@ -161,14 +161,14 @@ impl Setup {
         self
     }
 
-    /// Loses so many percent of the messages between nodes.
+    /// Loses this percentage of the messages between nodes.
     #[must_use]
     pub fn loss_percent(mut self, percent: u64) -> Self {
         self.plan.net.drop_ppm = percent * 10_000;
         self
     }
 
-    /// Takes a line for each event.
+    /// Sends a line for each event to `sink`.
     #[must_use]
     pub fn trace(mut self, sink: Sink) -> Self {
         self.trace = Some(sink);

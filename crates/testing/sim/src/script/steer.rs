@@ -1,5 +1,5 @@
-//! What a script does to nodes, disks, clocks and network. Everything lasts until the script takes it back, or
-//! for the time given.
+//! The [`World`] methods with which a scripted test injects faults into nodes, disks, clocks and the network. A fault
+//! lasts for the given time, or until the test undoes it.
 
 use quorate_proto::PeerMessage;
 use quorate_storage::ShardId;
@@ -30,7 +30,7 @@ impl World {
         self.cluster.sim.after(0, Event::Start { node });
     }
 
-    /// Tells a node to stop; it hands its leaderships away, stops and stays down.
+    /// Shuts a node down gracefully. It transfers its leaderships, stops and stays down.
     pub fn shut_down(&mut self, node: usize) {
         self.cluster.nodes[node].held_down = true;
         self.cluster.nodes[node].shut_down(&mut self.cluster.sim);
@@ -89,13 +89,13 @@ impl World {
         state.disks.armed = Some(if power { Death::PowerLoss } else { Death::Kill });
     }
 
-    /// A process stands still for a while; its clocks go on.
+    /// Pauses a process for a while. Its clocks keep running.
     pub fn pause(&mut self, node: usize, for_us: u64) {
         self.cluster.nodes[node].pause(&mut self.cluster.sim, for_us);
     }
 
-    /// Runs `scene` while no node ticks. Clocks, network, disks and threads go on, so whatever does not end meanwhile
-    /// waits for a timer.
+    /// Runs `scene` while no node ticks. Clocks, network, disks and threads keep running, so anything that does not
+    /// finish meanwhile is waiting for a timer.
     pub fn without_ticks<T>(&mut self, scene: impl FnOnce(&mut Self) -> T) -> T {
         let mut planned = Vec::new();
         for node in &mut self.cluster.nodes {
@@ -120,7 +120,7 @@ impl World {
 
 /// Disks.
 impl World {
-    /// Syncs take so many times as long.
+    /// Multiplies the duration of a node's syncs by `factor` for a while.
     pub fn slow_disk(&mut self, node: usize, factor: u64, for_us: u64) {
         self.cluster.nodes[node].disks.slow = (factor, self.now_us() + for_us);
     }
@@ -137,23 +137,23 @@ impl World {
         self.cluster.nodes[node].disks.stalled_until_us = self.now_us() + for_us;
     }
 
-    /// A node goes down and finds synced records of its log damaged when it comes back. Returns whether it was done: storage
-    /// loses what was synced on a minority of each shard's nodes at most, until they are rebuilt.
+    /// Stops a node and flips bits in synced records of its log. Returns false, and does nothing, if the damaged
+    /// replicas of some shard would not be a minority.
     pub fn rot(&mut self, node: usize) -> bool {
         self.faults.damage(&mut self.cluster, node, Loss::Bits)
     }
 
-    /// A node goes down and finds its engine empty when it comes back. Returns whether it was done, as for [`World::rot`].
+    /// Stops a node and erases its engine. Returns whether it did, like [`World::rot`].
     pub fn lose_engine(&mut self, node: usize) -> bool {
         self.faults.damage(&mut self.cluster, node, Loss::Engine)
     }
 
-    /// A node goes down and finds no log when it comes back. Returns whether it was done, as for [`World::rot`].
+    /// Stops a node and erases its log. Returns whether it did, like [`World::rot`].
     pub fn lose_log(&mut self, node: usize) -> bool {
         self.faults.damage(&mut self.cluster, node, Loss::Log)
     }
 
-    /// Puts empty disks in place of a node's own while it is down. Started, it comes under its old id as another
+    /// Replaces the disks of a stopped node with empty ones. The node then starts under its old id with a new
     /// incarnation.
     pub fn mount_empty_disks(&mut self, node: usize) {
         let seed = self.cluster.sim.rng.next_u64();
@@ -165,7 +165,7 @@ impl World {
         self.cluster.nodes[node].mount_own_disks();
     }
 
-    /// The disk has `bytes` left for files that are made from now on (H1); `u64::MAX`: no bound.
+    /// Leaves `bytes` of free space for new files (H1). `u64::MAX` removes the limit.
     pub fn set_space_left(&mut self, node: usize, bytes: u64) {
         self.cluster.nodes[node].disks.set_space_left(bytes);
     }
@@ -173,7 +173,7 @@ impl World {
 
 /// Clocks.
 impl World {
-    /// A host pauses a virtual machine for so long: process and clocks stand still, and nothing on it shows that.
+    /// Pauses a node's process and clocks, as when a host suspends a virtual machine. The node cannot detect the pause.
     pub fn freeze_machine(&mut self, node: usize, for_us: u64) {
         self.cluster.nodes[node].pause_machine(&mut self.cluster.sim, for_us);
     }
@@ -191,8 +191,8 @@ impl World {
         self.cluster.nodes[node].clock.jump(by_ms);
     }
 
-    /// A node's clocks run so much faster than true time from now on; the bound that leases count on is
-    /// [`quorate_store::StoreOptions::clock_drift_max`] between two clocks.
+    /// Makes a node's clocks run `ppm` parts per million faster than true time. Leases rely on two clocks differing by
+    /// at most [`quorate_store::StoreOptions::clock_drift_max`].
     pub fn set_clock_rate(&mut self, node: usize, ppm: i64) {
         let node = &mut self.cluster.nodes[node];
         node.clock.set_rate(self.cluster.sim.now_us, ppm);
@@ -242,8 +242,7 @@ impl World {
         }
     }
 
-    /// Divides the nodes: those of different sets do not hear each other, nor does a node that is in no set hear
-    /// any. What was cut before and is within a set works again.
+    /// Partitions the nodes into `sets`. A node that is in no set is isolated. Links within a set are restored.
     pub fn partition(&mut self, sets: &[&[usize]]) {
         let set_of = |node: usize| sets.iter().position(|set| set.contains(&node));
         for a in 0..self.cluster.nodes.len() {
@@ -281,7 +280,7 @@ impl World {
         self.cluster.sim.after(for_us, Event::Unblock { pairs });
     }
 
-    /// Connections that begin from now on agree on this version, as between nodes of the release that has it.
+    /// Makes all nodes announce this cluster version on new connections, like nodes of an older release.
     pub fn set_release(&mut self, version: u16) {
         self.cluster
             .nodes
@@ -289,18 +288,18 @@ impl World {
             .for_each(|node| node.set_release(version));
     }
 
-    /// A node gets a message as if another one had sent it.
+    /// Delivers a message to a node as if another node had sent it.
     pub fn forge(&mut self, from: usize, to: usize, message: PeerMessage) {
         let from = self.cluster.nodes[from].identity.store;
         self.cluster.input(to, Input::Peer { from, message });
     }
 
-    /// From now on every message between nodes is shown to `judge`, after the filters that are there already.
+    /// Adds a filter for all messages between nodes, after the existing filters.
     pub fn filter(&mut self, judge: impl FnMut(&Passing<'_>) -> Verdict + 'static) -> FilterId {
         self.cluster.network.filters.add(judge)
     }
 
-    /// Takes a filter away.
+    /// Removes a filter.
     pub fn unfilter(&mut self, id: FilterId) {
         self.cluster.network.filters.remove(id);
     }

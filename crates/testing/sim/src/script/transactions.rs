@@ -1,16 +1,16 @@
-//! Connections that speak RESP. They need a plan with `transactions`.
+//! The [`World`] methods for raw RESP connections in scripted tests. They need a plan with `transactions`.
 
 use crate::cluster::Connection;
 use crate::transactions::text;
 use crate::world::World;
 
 impl World {
-    /// `None` unless the node is up and has switched to atomic commands.
+    /// Opens a connection. Returns `None` unless the node is up and has switched to atomic commands.
     pub fn connect(&mut self, node: usize) -> Option<Connection> {
         self.cluster.open_connection(node)
     }
 
-    /// Commands reach a node, all at once.
+    /// Sends commands as one pipeline.
     pub fn say(&mut self, connection: Connection, commands: &[Vec<String>]) {
         self.cluster.send_commands(connection, commands);
     }

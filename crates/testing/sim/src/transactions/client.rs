@@ -1,4 +1,5 @@
-//! A client of Redis: how it sends commands, and what it concludes from the replies.
+//! The Redis client of the cross-shard workload. It sends commands in pipelines, after WATCH or under ONCE
+//! (exactly-once sessions), and records the outcome that each reply implies.
 
 use quorate_client_core::resp::Reply;
 use quorate_resp::client::PipelineOrder;
@@ -17,7 +18,7 @@ const ATTEMPTS_MAX: usize = 12;
 pub(super) struct Client {
     pub(super) desk: Desk,
     is_connected: bool,
-    /// Of ONCE, with the last number.
+    /// The ONCE session's id and last sequence number.
     session: Option<(String, u64)>,
 }
 
@@ -66,7 +67,7 @@ impl Client {
         (!matches!(reply, Reply::Error(_))).then_some(reply)
     }
 
-    /// What a reply, or the lack of one, says about an attempt.
+    /// The outcome of an attempt, given its reply or the lack of one.
     fn outcome(&self, reply: Option<&(u64, Reply)>) -> Result<Outcome, Violation> {
         let error = match reply {
             None => return Ok(Outcome::Unknown),
@@ -92,7 +93,7 @@ impl Client {
                         format!("{command:?} watches nothing, and gets the null reply"),
                     ));
                 }
-                // A shard that cannot know whether a key has changed says so too.
+                // A shard also aborts when it cannot tell whether a watched key changed.
                 Command::Multi(_) => {
                     shared.counts.watches_broken += 1;
                     outcome = Outcome::NotApplied;
@@ -105,7 +106,7 @@ impl Client {
         Ok(())
     }
 
-    /// Sends commands without waiting in between. Returns whether all are done.
+    /// Sends commands as a pipeline. Returns whether all completed.
     pub(super) async fn pipeline(&mut self, set: KeySet, commands: &[Command]) -> Result<bool, Violation> {
         let (mut lines, mut sent) = (Vec::new(), Vec::<(usize, &Command, usize)>::new());
         let order = self.desk.plan.limits.pipeline_order;
@@ -124,7 +125,7 @@ impl Client {
             let outcome = self.outcome(replies.get(line))?;
             if !matches!(outcome, Outcome::Done(..)) {
                 are_done = false;
-                // A pop whose wait fails has tried no write, and ends like a read.
+                // A blocking pop that fails while waiting has attempted no write, and fails like a read.
                 if !replies
                     .get(line)
                     .is_some_and(|(_, reply)| text(reply).starts_with("CLUSTERDOWN"))
@@ -178,7 +179,7 @@ impl Client {
         self.end(number, command, outcome)
     }
 
-    /// Sends a command under ONCE, if that takes it.
+    /// Sends a command under ONCE, if it is a write with keys.
     pub(super) async fn once(&mut self, set: KeySet, command: &Command) -> Result<(), Violation> {
         self.open_session().await;
         let number = self.desk.begin(set, command);
@@ -197,7 +198,8 @@ impl Client {
         self.outcome(replies.get(lines.len() - 1))
     }
 
-    /// Repeats a write or asks for its status, often while the first attempt is still on its way.
+    /// Sends a write under ONCE until its outcome is known, by retrying or querying its status, often while the first
+    /// attempt is still in flight.
     async fn settle(
         &mut self,
         set: KeySet,
@@ -268,9 +270,10 @@ impl Client {
     }
 }
 
-/// Whether two commands of a pipeline are promised to take effect in their order.
+/// Whether two commands of a pipeline are guaranteed to take effect in order.
 fn keeps_order(order: PipelineOrder, earlier: &Command, later: &Command) -> bool {
-    // What an earlier script may use counts, since nobody knows it when the later command arrives.
+    // Every key that an earlier script might use counts, because its actual keys are unknown when the later command
+    // arrives.
     have_a_common_slot(&earlier.possible_keys(), &later.used_keys())
         || match order {
             PipelineOrder::Slot => false,
@@ -287,7 +290,7 @@ fn have_a_common_slot(one: &[Key], other: &[Key]) -> bool {
     one.iter().any(|a| other.iter().any(|b| a % TAGS == b % TAGS))
 }
 
-/// Whether a command may tell a worker of what an earlier one has written.
+/// Whether `later` may tell a consumer about what `earlier` wrote, like a push to a job queue after a SET.
 fn announces(later: &Command, earlier: &Command) -> bool {
     let name = |command: &Command| command.words(KeySet::default()).swap_remove(0);
     earlier.writes()

@@ -1,26 +1,26 @@
-//! The commands that clients send, and their words.
+//! The commands of the cross-shard workload, and their translation into Redis arguments.
 
 use std::ops::Range;
 
 use quorate_client_core::resp::Reply;
 
-/// A place in a [`KeySet`].
+/// The index of a key in a [`KeySet`].
 pub(super) type Key = usize;
-/// What a write adds to a value. No two writes have the same.
+/// A unique number that a write adds to a value.
 pub(super) type Token = u32;
 pub(super) type Words = Vec<String>;
 
 pub(super) const STRINGS: Range<Key> = 0..4;
-/// The string that gets deadlines.
+/// The only string key that gets expiry times.
 pub(super) const MORTAL: Key = 4;
 pub(super) const LISTS: Range<Key> = 5..8;
 pub(super) const SORTED_SETS: Range<Key> = 8..10;
 pub(super) const KEYS: usize = SORTED_SETS.end;
-/// Two keys share each.
+/// The number of hash tags. Two keys share each tag.
 pub(super) const TAGS: usize = 5;
 
 pub(super) const TOKEN_BYTES: usize = 6;
-/// One element of this length spreads its collection over rows.
+/// One element of this length forces its collection into the multi-row encoding.
 const LONG_BYTES: usize = 4_100;
 
 /// Runs each argument as a command.
@@ -30,7 +30,7 @@ const RUN_ALL: &str = "local replies = {} for at, line in ipairs(ARGV) do local 
 const FOLLOW: &str =
     "return redis.call('append', ARGV[2 + redis.call('strlen', KEYS[1]) / #ARGV[1] % (#ARGV - 1)], ARGV[1])";
 
-/// Keys that are judged together. All sets of a run lie in the same slots.
+/// Keys that are checked together. All sets of a run use the same slots.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct KeySet {
     pub(super) first_tag: usize,
@@ -84,7 +84,7 @@ pub(super) enum Command {
     /// APPEND, RPUSH or ZADD.
     Add(Key, Token),
     Set(Key, Token),
-    /// Sets [`MORTAL`] for so many milliseconds.
+    /// Sets [`MORTAL`] with a time to live in milliseconds.
     Lend(Token, u64),
     MGet(Vec<Key>),
     MSet(Vec<Key>, Token),
@@ -98,12 +98,12 @@ pub(super) enum Command {
     Pop(Vec<Key>),
     /// ZUNIONSTORE of both into the first.
     Unite(Key, Key),
-    /// KEYS, with a pattern that only this one matches.
+    /// KEYS, with a pattern that matches only this key.
     Find(Key),
     Flush,
-    /// A script that appends to the string which the length of this one chooses.
+    /// A script that appends to a string which it chooses by the length of this key.
     Follow(Key, Token),
-    /// A script that declares so many of its keys.
+    /// A script that declares only this many of its keys.
     Script(usize, Vec<Command>),
     /// MULTI and EXEC.
     Multi(Vec<Command>),
@@ -115,7 +115,7 @@ impl Command {
         (0..KEYS).filter(|key| *key != MORTAL).map(Self::Read).collect()
     }
 
-    /// The keys that it declares.
+    /// The keys that the command declares.
     pub(super) fn keys(&self) -> Vec<Key> {
         match self {
             Self::Read(key) | Self::Add(key, _) | Self::Set(key, _) | Self::Follow(key, _) => vec![*key],
@@ -134,7 +134,7 @@ impl Command {
         }
     }
 
-    /// The keys that it uses in any state, declared or not.
+    /// The keys that the command always uses, declared or not.
     pub(super) fn used_keys(&self) -> Vec<Key> {
         match self {
             Self::Script(_, commands) | Self::Multi(commands) => {
@@ -145,7 +145,7 @@ impl Command {
         }
     }
 
-    /// The keys that it uses in some state.
+    /// The keys that the command may use, depending on the data.
     pub(super) fn possible_keys(&self) -> Vec<Key> {
         match self {
             Self::Follow(..) => STRINGS.collect(),
@@ -161,7 +161,7 @@ impl Command {
         }
     }
 
-    /// What is sent. The last line gets the reply.
+    /// The commands to send. The last one's reply is the result.
     pub(super) fn lines(&self, set: KeySet) -> Vec<Words> {
         let mut lines = Vec::new();
         if let Self::Multi(commands) = self {

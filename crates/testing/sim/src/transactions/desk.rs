@@ -1,4 +1,5 @@
-//! What the clients' programs share with each other and with the simulator.
+//! The state that the cross-shard client programs share with each other and with the simulator: time, randomness, the
+//! history, and what the running program waits for.
 
 use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
@@ -14,8 +15,8 @@ use crate::counts::TransactionCounts;
 use crate::plan::TransactionPlan;
 use crate::rng::Rng;
 
-/// Each write of unknown outcome multiplies the orders that the check must try. So clients go on with other keys after so
-/// many, or after so many commands.
+/// Each write with an unknown outcome multiplies the orders that the checker must try. Clients therefore move to a new
+/// key set after this many, or after `COMMANDS_MAX` commands.
 const UNKNOWN_MAX: usize = 3;
 const COMMANDS_MAX: usize = 120;
 
@@ -24,13 +25,13 @@ pub(super) enum Wish {
     Sleep {
         us: u64,
     },
-    /// A connection to any node, in place of the one that it has.
+    /// A connection to a random node, replacing the current one.
     Connect,
     /// The clock of this slot's leader, in [`Shared::leader_clock`].
     ReadClock {
         slot: u16,
     },
-    /// The replies to these commands. It gets fewer if the connection breaks or its patience ends.
+    /// The replies to these commands. There are fewer if the connection breaks or `patience_us` passes.
     Ask {
         lines: Vec<Words>,
         patience_us: Option<u64>,
@@ -48,7 +49,7 @@ pub(super) struct Shared {
     pub(super) records: Vec<Record>,
     pub(super) counts: TransactionCounts,
     pub(super) set: KeySet,
-    /// The commands on this set, and those that have ended as unknown.
+    /// The number of commands on this set, and of those with an unknown outcome.
     used: (usize, usize),
 }
 
@@ -112,7 +113,7 @@ impl Desk {
         std::future::poll_fn(|_| self.shared().replies.take().map_or(Poll::Pending, Poll::Ready)).await
     }
 
-    /// Pauses for up to so long. Returns whether the phase with faults goes on.
+    /// Sleeps for up to `us_max`. Returns whether the safety phase is still running.
     pub(super) async fn think(&self, us_max: u64) -> bool {
         self.wait(Wish::Sleep {
             us: 1 + self.below(us_max),
@@ -121,7 +122,7 @@ impl Desk {
         !self.shared().is_healing
     }
 
-    /// Goes on to other keys if it is time, and returns the old ones.
+    /// Moves to a new key set if the current one is used up, and returns the old one.
     pub(super) fn change_keys(&self) -> Option<KeySet> {
         let mut shared = self.shared();
         let (old, (commands, unknown)) = (shared.set, shared.used);

@@ -1,4 +1,4 @@
-//! Random commands.
+//! Generates random commands for the cross-shard workload.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! Reads the wall clock of a slot's leader, by which its keys must expire (T5).
+//! Reads the wall clock of a slot's leader. Keys must expire by that clock (T5).
 
 use quorate_proto::Feature;
 use quorate_raft::Term;
@@ -21,8 +21,8 @@ pub(super) struct LeaderClock {
 }
 
 impl LeaderClock {
-    /// `None` unless the cluster's version has the rule, the running replicas agree on the slot's shard, one leads it in the
-    /// latest term, and all clocks run.
+    /// `None` unless the cluster's version has rule T5, the running replicas agree on the slot's shard, it has a leader
+    /// in the latest term, and no clock is frozen.
     pub(super) fn read(cluster: &Cluster, slot: u16) -> Option<Self> {
         let (true_us, mut replicas) = (cluster.sim.now_us, Vec::new());
         for node in &cluster.nodes {
@@ -49,7 +49,8 @@ impl LeaderClock {
         })
     }
 
-    /// The latest time that a transaction between an earlier reading and this one can have had.
+    /// The latest timestamp that a transaction between an earlier reading and this one can have had. `None` if the
+    /// leader or a clock changed in between.
     pub(super) fn latest_ms_since(self, earlier: Self) -> Option<i64> {
         let drift_ms = (self.true_us - earlier.true_us).cast_signed() * self.spread_ppm / 1_000_000_000;
         (self.period == earlier.period).then_some(self.wall_ms + AHEAD_MS_MAX + drift_ms)

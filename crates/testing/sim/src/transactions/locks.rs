@@ -1,5 +1,6 @@
-//! A client that takes a lock over slots, and watches it expire. That must go by the clock of the leader of the lock's shard,
-//! whatever the coordinator's clock and the other shards' show (T5).
+//! A client that sets an expiring key (an application's lock) in a cross-shard script, and polls until it expires. The
+//! key must expire by the clock of its own shard's leader, whatever the clocks of the coordinator and the other shards
+//! show (T5).
 
 use quorate_client_core::resp::Reply;
 use quorate_store::kv::slot_of;
@@ -43,7 +44,7 @@ pub(super) async fn lock_holder(desk: Desk) -> Result<(), Violation> {
         let (Some(before), Some(Reply::Int(deadline_ms))) = (before, client.ask(eval(TAKE)).await) else {
             continue;
         };
-        // The time that the last transaction has at least had.
+        // A lower bound for the timestamp of the last transaction.
         let (mut reached_ms, mut is_gone) = (deadline_ms - life_ms, false);
         while let Some(now) = read_clock(&desk, &keys[0]).await
             && let Some(latest_ms) = now.latest_ms_since(before)

@@ -1,11 +1,12 @@
-//! Clients whose transactions span shards. They speak RESP, and are judged by their replies alone.
+//! Workload and checker for cross-shard transactions. The clients are async programs that speak RESP, and the checker
+//! only uses their replies.
 //!
 //! | file | subject |
 //! | --- | --- |
-//! | `commands`, `draw` | what is sent |
-//! | `programs`, `client`, `desk` | who sends it, and how |
-//! | `model`, `serial` | what clients are promised |
-//! | `locks`, `leader_clock` | by which clock keys expire |
+//! | `commands`, `draw` | the commands, and their generator |
+//! | `programs`, `client`, `harness` | the client programs, their Redis client, and their shared state |
+//! | `model`, `serial` | the reference model, and the checker for strict serializability |
+//! | `locks`, `leader_clock` | the check that keys expire by the right clock |
 
 mod client;
 mod commands;
@@ -29,13 +30,13 @@ use desk::{Desk, Wish};
 struct Program {
     future: Pin<Box<dyn Future<Output = Result<(), Violation>>>>,
     connection: Option<Connection>,
-    /// It goes on when it has so many replies, or at that time.
+    /// The program resumes when it has this many replies, or at `until_us`.
     awaited: Option<usize>,
     until_us: u64,
 }
 
 impl Program {
-    /// Whether it has all the replies that it waits for, or will get no more.
+    /// Whether the program has all the replies that it waits for, or will get no more.
     fn is_answered(&self, cluster: &Cluster) -> bool {
         let connections = &cluster.connections;
         let open = self
@@ -46,10 +47,10 @@ impl Program {
     }
 }
 
-/// Runs the clients' programs.
+/// An executor for the client programs.
 pub(crate) struct Transactions {
     desk: Desk,
-    /// Those that have not ended.
+    /// The programs that have not ended.
     programs: Vec<Program>,
 }
 
@@ -86,12 +87,12 @@ impl Transactions {
         cluster.sim.after(0, Event::Transactions);
     }
 
-    /// Reads all keys and judges what was seen. The other programs must have ended.
+    /// Starts the program that reads all keys and checks the history. The other programs must have ended.
     pub(crate) fn begin_last(&mut self, cluster: &mut Cluster) {
         self.begin(cluster, programs::last(self.desk.clone()));
     }
 
-    /// The clients that have not ended, if there are any.
+    /// Describes the clients that have not ended, if any.
     pub(crate) fn lacks(&self) -> Option<String> {
         let connections = Vec::from_iter(self.programs.iter().map(|program| program.connection));
         (!connections.is_empty()).then(|| format!("the clients on {connections:?} have not ended"))
@@ -119,7 +120,7 @@ impl Transactions {
             .connection
             .map(|connection| cluster.connections.take_replies(connection))
             .unwrap_or_default();
-        // The node does not notice that the client has lost its patience, and goes on with the command.
+        // The node does not notice that the client timed out, and continues with the command.
         if program.awaited.take().is_some_and(|count| replies.len() < count) {
             program.connection = None;
         }

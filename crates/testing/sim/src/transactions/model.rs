@@ -1,4 +1,5 @@
-//! One Redis, which runs one command at a time. It shares no code with the store.
+//! The reference model for the cross-shard workload: a single Redis that runs one command at a time. It shares no code
+//! with the store.
 
 use super::commands::{
     Command, KEYS, Key, KeySet, LISTS, MORTAL, SORTED_SETS, STRINGS, TOKEN_BYTES, Token, array, token_text,
@@ -22,12 +23,12 @@ impl Redis {
         self.watches.sort_unstable();
     }
 
-    /// Returns how many keys have not changed.
+    /// Ends a transaction's watches, and returns how many of its keys have not changed.
     pub(super) fn unwatch(&mut self, transaction: usize) -> usize {
         self.watches.extract_if(.., |(of, _)| *of == transaction).count()
     }
 
-    /// What it is once its deadline has passed. Clocks jump, so that may be at any moment.
+    /// The state after the expiring key has expired. Clocks jump, so that may happen at any moment.
     pub(super) fn expired(&self) -> Option<Self> {
         let mut later = self.has_deadline.then(|| self.clone())?;
         later.replace(MORTAL, Vec::new());
@@ -78,7 +79,7 @@ impl Redis {
         keys.iter().filter(|key| self.has(**key)).count().to_string()
     }
 
-    /// Returns the reply.
+    /// Runs a command and returns its reply.
     pub(super) fn run(&mut self, command: &Command, set: KeySet) -> String {
         match *command {
             Command::Read(key) => self.read(key),

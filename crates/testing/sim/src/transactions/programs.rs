@@ -1,4 +1,5 @@
-//! What the clients do.
+//! The client programs of the cross-shard workload: writers, readers, an operator who flushes and takes backups, and
+//! the final check.
 
 use std::collections::BTreeMap;
 
@@ -54,7 +55,7 @@ pub(super) async fn writer(desk: Desk) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Reads in quick succession, to come between the steps of a batch.
+/// Reads in quick succession, to fall between the steps of a cross-shard batch.
 pub(super) async fn reader(desk: Desk) -> Result<(), Violation> {
     let mut client = Client::new(&desk);
     while desk
@@ -76,7 +77,7 @@ pub(super) async fn operator(desk: Desk) -> Result<(), Violation> {
     while desk.think(1_000_000).await {
         let set = desk.set();
         if may_flush && desk.one_in(4) {
-            // One of unknown outcome is part of every later history.
+            // A flush with an unknown outcome burdens every later history, so stop after the first failure.
             may_flush = client.pipeline(set, &[Command::Flush]).await?;
             continue;
         }
@@ -153,7 +154,7 @@ async fn records(client: &mut Client) -> Option<Vec<Record>> {
     Some(records)
 }
 
-/// Reads all keys, and judges all that was seen.
+/// Reads every key set, and checks its history.
 pub(super) async fn last(desk: Desk) -> Result<(), Violation> {
     let mut client = Client::new(&desk);
     for number in 0..=desk.set().number {

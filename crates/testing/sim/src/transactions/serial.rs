@@ -1,8 +1,9 @@
-//! Strict serializability: each command takes effect at one moment between its sending and its reply, and the replies are
-//! those of one Redis. A command of unknown outcome takes effect at any later moment, or never.
+//! A black-box checker for strict serializability: each command takes effect at one instant between its sending and its
+//! reply, and the replies are those of a single Redis. A command with an unknown outcome takes effect at any later
+//! instant, or never.
 //!
-//! The check knows only what clients have sent and received. It searches for such an order, depth first, and never returns to
-//! a state that it has left. A WATCH has a moment of its own, from which until its EXEC the key must not change.
+//! The checker searches depth first for such an order and caches visited states, like a linearizability checker. A
+//! WATCH is a separate event, and its key must not change between that event and the EXEC.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
@@ -14,7 +15,7 @@ use crate::violation::Violation;
 
 pub(super) const SERIALIZABLE: &str = "transactions are strictly serializable";
 
-/// After so many states a history counts as not judged.
+/// The search gives up after this many states.
 const STATES_MAX: usize = 300_000;
 
 /// A command, as its client knows it.
@@ -24,9 +25,9 @@ pub(super) struct Record {
     pub(super) command: Command,
     pub(super) sent_us: u64,
     pub(super) outcome: Outcome,
-    /// Each key, with the time from its WATCH to the reply.
+    /// Each watched key, with the interval from sending its WATCH to the reply.
     pub(super) watched: Vec<(Key, Range<u64>)>,
-    /// The records of its pipeline that it is promised to follow.
+    /// The earlier records of the same pipeline that this command must follow.
     pub(super) follows: Vec<usize>,
 }
 
@@ -34,25 +35,25 @@ pub(super) struct Record {
 pub(super) enum Outcome {
     Unknown,
     NotApplied,
-    /// When the client knew, and the reply if it has that.
+    /// The time at which the client learned the outcome, and the reply if it is known.
     Done(u64, Option<String>),
 }
 
-/// What needs a moment: a command, or one of its watches.
+/// Something to place in the order: a command, or one of its watches.
 struct Event<'a> {
     number: usize,
     record: &'a Record,
     watches: Option<Key>,
-    /// Without an end if the outcome is unknown.
+    /// Ends at `u64::MAX` if the outcome is unknown.
     time: Range<u64>,
 }
 
 struct Search<'a> {
-    /// By their end, which is the likeliest order.
+    /// Sorted by end time, which is the likeliest order.
     events: Vec<Event<'a>>,
     is_placed: Vec<bool>,
     seen: HashSet<u64>,
-    /// The latest event that no order has got past, and a state in which it was due.
+    /// The latest event that no order got past, and a state in which it was due. For the failure message.
     farthest: (usize, Redis),
 }
 
@@ -92,7 +93,7 @@ pub(super) fn check(records: &[Record], set: KeySet) -> Result<bool, Violation> 
 }
 
 impl Search<'_> {
-    /// Whether the rest has an order; `None` if the search gives up.
+    /// Whether the remaining events can be ordered. `None` if the search gives up.
     fn go_on(&mut self, redis: &Redis) -> Option<bool> {
         let first = self.is_placed.iter().position(|is_placed| !is_placed);
         let Some(due) = first.filter(|at| self.events[*at].time.end < u64::MAX) else {
@@ -170,7 +171,7 @@ impl Search<'_> {
 }
 
 impl Event<'_> {
-    /// What it leaves, if it can happen in this state.
+    /// The state after this event, if it can happen in this state.
     fn after(&self, redis: &Redis) -> Option<Redis> {
         let (mut next, record) = (redis.clone(), self.record);
         if let Some(key) = self.watches {

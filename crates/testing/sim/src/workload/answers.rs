@@ -1,4 +1,5 @@
-//! Answers: each is due once, and is judged by its key's history.
+//! Handles the answers to the key-value workload: checks that each request is answered once, and passes the answer to
+//! its key's checker.
 
 use quorate_proto::Answer;
 use quorate_raft::{Entry, Index};
@@ -14,7 +15,7 @@ use crate::linearizability::{History, Verdict};
 use crate::violation::Violation;
 
 impl Workload {
-    /// An answer.
+    /// Handles a node's answer to a request.
     pub(crate) fn answered(
         &mut self,
         now_us: u64,
@@ -79,7 +80,7 @@ impl Workload {
         Violation::new(violation.property, detail)
     }
 
-    /// Judges how an operation ended for its client. Returns whether it was done.
+    /// Counts and checks an operation's outcome. Returns whether it completed.
     pub(super) fn judge(
         &mut self,
         now_us: u64,
@@ -179,7 +180,7 @@ impl Workload {
         }
     }
 
-    /// A node died: its clients do not know what became of their requests.
+    /// Ends the requests of a node that died, with unknown outcomes.
     pub(crate) fn lost(&mut self, node: usize) -> Result<(), Violation> {
         let there = self.pending.iter().filter(|(_, pending)| pending.node == node);
         let lost: Vec<RequestId> = there.map(|(id, _)| *id).collect();
@@ -203,32 +204,31 @@ impl Workload {
         self.pending.len() + self.running.len()
     }
 
-    /// An entry was applied for the first time by any replica.
+    /// Records the first time that any replica applies an entry.
     pub(crate) fn applied(&mut self, now_us: u64, shard: ShardId, entry: &Entry) {
         self.recorder.applied(now_us, shard, entry);
     }
 
-    /// A leader has applied this much.
+    /// Records a leader's applied index.
     pub(crate) fn led(&mut self, now_us: u64, shard: ShardId, applied: Index) {
         self.recorder.led(now_us, shard, applied);
     }
 
-    /// A session has given the commands of a write another seed than its client.
+    /// Records that a session replaced the seed which identifies a client's write.
     pub(crate) fn seed_replaced(&mut self, sent: u64, drawn: u64) {
         self.recorder.seed_replaced(sent, drawn);
     }
 
-    /// What the logs tell about writes.
     pub(crate) fn witness(&self) -> &Witness {
         self.recorder.witness()
     }
 
-    /// What the clients saw, for the last time.
+    /// Moves the recorded history out.
     pub(crate) fn take_history(&mut self) -> History {
         self.recorder.take()
     }
 
-    /// Judges every key's whole history.
+    /// Runs the final checks on every key's complete history.
     pub(crate) fn end(&mut self) -> Result<GroupCounts, Violation> {
         for key in &self.keys {
             let result = match &key.history {

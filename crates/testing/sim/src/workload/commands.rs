@@ -1,7 +1,8 @@
-//! Clients of applications. Their decisions are those of `quorate-client`, so its retries, redirects and sessions are
-//! what is judged under faults.
+//! Simulated applications that use `quorate-client`. The library's state machine makes all decisions, so its retries,
+//! redirects and sessions are tested under faults.
 //!
-//! About half of the writes whose outcome stays unknown are settled by a status, as the client's documentation advises.
+//! For about half of the writes that end with an unknown outcome, the application then queries the write's status, as
+//! the library's documentation advises.
 
 use quorate_client_core::resp::Reply;
 use quorate_client_core::{
@@ -19,7 +20,7 @@ use crate::cluster::Node;
 use crate::violation::Violation;
 
 impl Workload {
-    /// An application's client begins a command. `id` is its name in the record.
+    /// Begins a command through the client library. `id` identifies it in the recorded history.
     pub(super) fn begin(
         &mut self,
         now_us: u64,
@@ -67,14 +68,14 @@ impl Workload {
         self.todo.push(Todo::Wake { command, at_us });
     }
 
-    /// How long commands that are under way may take from now on, with the statuses that follow.
+    /// The longest time that the running commands may still take, including a status query afterwards.
     pub(crate) fn longest_us(&self, now_us: u64) -> u64 {
         let left = |running: &Running| running.deadline_us.saturating_sub(now_us);
         let longest = self.running.values().map(left).max();
         longest.map_or(0, |longest_us| longest_us + DEADLINE_MS.1 * 1000)
     }
 
-    /// A command may go on.
+    /// Resumes a command after a timer or an answer.
     pub(crate) fn go_on(&mut self, now_us: u64, number: u64, nodes: &[Node]) -> Result<(), Violation> {
         let Some(mut running) = self.running.remove(&number) else {
             return Ok(());
@@ -110,7 +111,7 @@ impl Workload {
         machine.attempt_ended(&mut running.command, end, route, Moment::from_micros(now_us));
     }
 
-    /// Does what the machine says until there is something to wait for, or the command has ended.
+    /// Steps the library's state machine until the command must wait or has ended.
     fn advance(
         &mut self,
         now_us: u64,
@@ -147,14 +148,14 @@ impl Workload {
         }
     }
 
-    /// When the connection of an attempt breaks that is sent now, if it does.
+    /// Decides whether and when the connection of a new attempt breaks.
     fn breaks_at(&mut self, now_us: u64, client: usize) -> Option<Moment> {
         let rng = &mut self.clients[client].rng;
         let breaks = rng.chance(self.plan.break_ppm);
         breaks.then(|| Moment::from_micros(now_us + rng.range_log(10, 500_000)))
     }
 
-    /// Sends a command to a node. The error is how that ended already.
+    /// Sends one attempt to a node. `Err` means that the attempt ended immediately.
     fn attempt(
         &mut self,
         now_us: u64,
@@ -170,7 +171,7 @@ impl Workload {
         self.next_id += 1;
         let id = RequestId(self.next_id);
         let (wanted, body, session) = match &running.goal {
-            // It says nothing while it stands still.
+            // A paused node does not reply.
             Goal::BackgroundCall(_) if nodes[node].is_paused(now_us) => return Ok(id),
             Goal::BackgroundCall(background_call) => {
                 let reply = self.told_by_node(now_us, running.client, *background_call, &nodes[node]);
@@ -211,7 +212,7 @@ impl Workload {
         Ok(id)
     }
 
-    /// What a node replies without its store.
+    /// Simulates a node's reply to one of the library's own calls, which do not reach the store.
     fn told_by_node(
         &mut self,
         now_us: u64,
@@ -245,7 +246,7 @@ impl Workload {
         }
     }
 
-    /// A node answers an attempt, or has died with it.
+    /// Handles the answer to an attempt. `None` means that the node died.
     pub(super) fn answer_arrives(&mut self, command: u64, id: RequestId, outcome: Option<&ClientOutcome>) {
         // The command may have ended without this answer.
         let running = self.running.get_mut(&command);
@@ -320,7 +321,7 @@ impl Workload {
             }
             (ClientOutcome::Done(answer), Some(once)) => {
                 match Expected::draw(&mut state.rng, answer, &wanted.body, once) {
-                    // Its answer stays wanted until then.
+                    // Keep the command until the probe is done, so that its answer is not acknowledged.
                     Some(expected) => {
                         self.plan_probe(client, &wanted, once.write, expected, Some(command));
                     }
@@ -345,14 +346,14 @@ impl Workload {
         Ok(())
     }
 
-    /// The client needs a command no more.
+    /// Tells the library that the application is done with a command.
     pub(super) fn release(&mut self, client: usize, command: &mut Command) {
         if self.clients[client].machine.release(command) {
             self.sessions_changed(client);
         }
     }
 
-    /// Commands that wait for a session look again.
+    /// Wakes the client's commands that wait for a session.
     fn sessions_changed(&mut self, client: usize) {
         let waits =
             |running: &Running| running.client == client && matches!(running.state, State::AwaitsSession);

@@ -1,7 +1,8 @@
-//! Commands on a group of keys that the checker's model knows: collections, transactions, WATCH and databases.
+//! Generates commands on a key group (five keys with one hash tag): collections, transactions, WATCH and databases, as
+//! far as the checker's Redis model covers them.
 //!
-//! Collections have few elements, so that a run stays cheap. One long element spreads a collection over rows, and it stays
-//! spread until it is empty.
+//! Collections have few elements, to keep runs cheap. One long element forces a collection into the multi-row encoding,
+//! which it keeps until it is empty.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, Op, Query, Run, RunIn};
@@ -12,14 +13,14 @@ use crate::cluster::is_logged_whole;
 use crate::judge::PADDING;
 use crate::rng::Rng;
 
-/// The databases from 1 on that are used. Their keys are one group.
+/// The databases other than 0 that are used. All their keys form one group.
 pub(super) const DATABASES: [u8; 2] = [1, 2];
 
-/// Bytes of an element that no small collection can hold.
+/// The size of an element that forces the multi-row encoding.
 const SPREADING_BYTES: usize = 4200;
 /// Bytes of a member that is too long for the key of its row.
 const LONG_BYTES: usize = 520;
-/// Some more than the removals after which the members of a collection are renewed.
+/// Slightly more than the number of removals that triggers an incremental rehash.
 const WEARING_MEMBERS: usize = 300;
 
 /// A key of a group, named after what it mostly holds.
@@ -29,7 +30,7 @@ pub(super) enum Role {
     Set,
     SortedSet,
     Hash,
-    /// A number, or what was renamed or copied.
+    /// Holds a number, or a collection that was renamed or copied.
     Spare,
 }
 
@@ -40,14 +41,14 @@ pub(super) struct Group {
     pub(super) database: u8,
     /// By role.
     keys: [Bytes; 5],
-    /// The key that was watched last, with its mark. It is used again and again, so that it is often out of date.
+    /// The last watched key and its mark. The mark is reused, so that it is often out of date.
     watched: Option<(Role, u128)>,
-    /// A command was done, so the cluster has switched to a version that has them.
+    /// Whether a command has succeeded, which shows that the cluster's version supports these commands.
     pub(super) is_served: bool,
 }
 
 impl Group {
-    /// Its keys have the slot of `name`.
+    /// `name` is the hash tag of the keys.
     pub(super) fn new(name: &str, database: u8) -> Self {
         Self {
             database,
@@ -57,7 +58,7 @@ impl Group {
         }
     }
 
-    /// A read, and the key that it watches, if any.
+    /// Generates a read. Also returns the key that it watches, if any.
     pub(super) fn read(&self, rng: &mut Rng) -> (Option<Role>, Query) {
         let role = if rng.one_in(4) {
             Role::Spare
@@ -94,12 +95,12 @@ impl Group {
         }
     }
 
-    /// A read that watches a key has its answer.
+    /// Stores the mark from the answer to a read that watches a key.
     pub(super) fn watch(&mut self, role: Role, answer: &Answer) {
         self.watched = watches::numbers(answer).first().map(|mark| (role, *mark));
     }
 
-    /// A write. `token` is used once: it is the write's seed, by which its entry is found in the log.
+    /// Generates a write. The unique `token` becomes its seed, by which its entry is found in the log.
     pub(super) fn write(&self, rng: &mut Rng, token: u32) -> Op {
         if self.database > 0 && rng.one_in(150) {
             return Op::FlushDatabases;
@@ -116,7 +117,8 @@ impl Group {
         }
         let watched = watched.map(|(role, mark)| (draft.key(role), mark));
         let mut run = draft.finish(token.into());
-        // Alone, such a command would have no seed in the log, or would be refused under ONCE for having no key.
+        // Outside MULTI, such a command would have no seed in the log, or would be refused under ONCE for having no
+        // key.
         let needs_multi = self.database == 0 && !is_logged_whole(&run.commands[0]) || run.keys.is_empty();
         run.is_transaction |= watched.is_some() || needs_multi;
         run.watched.extend(watched);
@@ -127,7 +129,7 @@ impl Group {
     }
 }
 
-/// Commands that are being drawn.
+/// A builder for random commands.
 struct Draft<'a> {
     group: &'a Group,
     rng: &'a mut Rng,
@@ -213,7 +215,7 @@ impl<'a> Draft<'a> {
             27 if kind == Role::Set && self.rng.one_in(3) => self.wear(key),
             27 => self.spread(kind, key),
             28..=30 => {
-                // If the other key holds no list, it fails after it has taken the element.
+                // If the destination is not a list, the command fails after it has popped the element.
                 let to = *self.rng.pick(&[Role::List, Role::Spare, Role::Spare]);
                 let to = self.key(to);
                 self.push("rpoplpush", Role::List, [to]);
@@ -226,7 +228,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Goes back and forth between few values, so that a key often holds again what it held when it was watched.
+    /// Alternates between a few values, so that a key often returns to the value that it had when it was watched (ABA).
     fn toggle(&mut self, key: Role) {
         for _ in 0..self.rng.range(1, 2) {
             match (key, self.rng.one_in(2)) {
@@ -256,7 +258,8 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// A long value is soon popped or overwritten. A long member would stay, so it is removed at once.
+    /// Forces the multi-row encoding. A long value is soon popped or overwritten, but a long member would stay, so it
+    /// is removed at once.
     fn spread(&mut self, kind: Role, key: Role) {
         let (long, member) = (padded(b'w', SPREADING_BYTES), self.member());
         let removal = match kind {
@@ -269,7 +272,7 @@ impl<'a> Draft<'a> {
         self.push(removal, key, [long]);
     }
 
-    /// Lets so many members of a set come and go that it is renewed, in several steps.
+    /// Adds and removes enough members to trigger an incremental rehash of a set in several steps.
     fn wear(&mut self, key: Role) {
         for name in ["sadd", "srem"] {
             let start = [name.into(), self.key(key)];
@@ -278,7 +281,8 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// These end a collection's life, so they are rare: most must live to see splits and snapshots.
+    /// Commands on a whole key. They are rare because they end a collection's life, and most collections should live
+    /// through splits and snapshots.
     fn on_key(&mut self, role: Role) {
         let (key, spare) = (self.key(role), self.key(Role::Spare));
         let number = self.number(5000);
@@ -290,7 +294,8 @@ impl<'a> Draft<'a> {
             6 | 7 => self.push("copy", role, [spare, "replace".into()]),
             8 => self.push("rename", role, [spare]),
             _ => {
-                // Without the deletion another type could come back, on which all commands would fail from then on.
+                // Without the deletion, a value of another type could come back, and all later commands on the key
+                // would fail.
                 self.push("del", Role::Spare, []);
                 self.push("rename", role, [spare]);
                 self.push("rename", Role::Spare, [key]);

@@ -1,4 +1,5 @@
-//! Keys, and the commands that their use allows.
+//! The keys of the key-value workload. Each key has one usage pattern, which determines the commands that it gets and
+//! the checker for its answers.
 
 use bytes::Bytes;
 use quorate_proto::{ExpireCondition, Expiry, ForwardBody, Op, Query, SetCondition, SetExpiry};
@@ -12,16 +13,16 @@ use crate::rng::Rng;
 use super::group::{DATABASES, Group, Role};
 use super::types;
 
-/// How a key is used.
+/// A key's usage pattern, with the state of its checker.
 pub(super) enum Use {
     List(List),
     Counter(Counter),
     Register(Register),
-    /// Any command on strings.
+    /// Any command on strings. Only the final linearizability check sees the answers.
     Mixed,
-    /// Any command on strings and collections. Its answers are not judged.
+    /// Any command on strings and collections. The answers are not checked.
     Anything,
-    /// It stands for several keys.
+    /// A key group rather than a single key.
     Group(Box<Group>),
 }
 
@@ -33,7 +34,7 @@ pub(super) struct Key {
     pub(super) order: ProgramOrder,
 }
 
-/// What a request does to its key's history.
+/// An operation as the key's checker sees it.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Kind {
     Append(u32),
@@ -48,7 +49,7 @@ pub(super) enum Kind {
     Other,
 }
 
-/// A command on a key, and what it does there.
+/// An operation in flight.
 #[derive(Clone, Debug)]
 pub(super) struct Operation {
     pub(super) asker: Asker,
@@ -57,7 +58,8 @@ pub(super) struct Operation {
     pub(super) begun_us: u64,
 }
 
-/// The keys of a cluster that begins with these shards, by shard; `each` is the number of lists, and of registers, in one.
+/// Creates the keys for these initial shards, ordered by shard. `each` is the number of lists, and of registers, per
+/// shard.
 pub(super) fn keys_of(routes: &[ShardRoute], each: u64) -> Vec<Key> {
     let mut keys = Vec::new();
     for route in routes {
@@ -77,7 +79,7 @@ pub(super) fn keys_of(routes: &[ShardRoute], each: u64) -> Vec<Key> {
         key("counter", |_| Use::Counter(Counter::default()));
         key("mixed", |_| Use::Mixed);
         key(GROUP, |name| Use::Group(Box::new(Group::new(name, 0))));
-        // One is enough: collections of many elements are the most expensive part of a run.
+        // One such key is enough, because large collections are the most expensive part of a run.
         if route.span.slots().end == SLOTS {
             key("anything", |_| Use::Anything);
         }
@@ -111,7 +113,8 @@ impl Key {
         }
     }
 
-    /// What a status names for a write on this key. Of the databases from 1 on it is the key whose slot is theirs.
+    /// The key to name in a status query for a write. Outside database 0 that is the empty key, whose slot those
+    /// databases use.
     pub(super) fn settled(&self) -> Bytes {
         match &self.history {
             Use::Group(group) if group.database > 0 => Bytes::new(),
@@ -119,7 +122,7 @@ impl Key {
         }
     }
 
-    /// None: it is in the shard without slots.
+    /// `None` for a key in the controller's shard, which has no slots.
     pub(super) fn slot(&self) -> Option<u16> {
         match self.target {
             Target::Slot(slot) => Some(slot),
@@ -127,8 +130,8 @@ impl Key {
         }
     }
 
-    /// A command on this key that its history can judge, and what it does there; `token` is used once. A read
-    /// that may be stale is judged only by what it shows, not by when. Some values have up to `large_bytes`.
+    /// Generates a command that this key's checker understands. `token` must be unique. With `may_be_stale`, a read's
+    /// content is checked but not its recency. Some values have up to `large_bytes`.
     pub(super) fn command(
         &mut self,
         rng: &mut Rng,
@@ -227,7 +230,7 @@ fn mixed(rng: &mut Rng, key: Bytes, value: Bytes, shard: ShardId, large_bytes: u
         2 => Op::SetRange {
             key,
             offset: match rng.below(100) {
-                // Over the border of two chunks.
+                // Write across a chunk boundary.
                 95.. => (64 << 10) - 1,
                 offset => offset,
             },
@@ -245,7 +248,7 @@ fn mixed(rng: &mut Rng, key: Bytes, value: Bytes, shard: ShardId, large_bytes: u
             key,
             expiry: Some(Expiry::In(rng.below(500) as i64)),
         },
-        // Values that are often there: what increments leave, and what was swapped before.
+        // Expect values that are likely to be there: the results of increments and of earlier swaps.
         9 => Op::CompareAndSet {
             key,
             expected: rng.pick(&["7", "-3", "4", "14", "swapped"]).as_bytes().into(),

@@ -1,15 +1,13 @@
-//! The clients: what they ask, what they are told, and the judgement of both.
+//! The key-value workload: its clients, their requests, and the checking of the answers.
 //!
-//! Half of the clients are those of Redis: each asks one node, sends a request once, and changes nodes when it likes or
-//! must. The others are applications with Quorate's own client (see `commands`). Now and then they send a write again
-//! although it was answered (see `probes`). Both kinds send their requests as Redis commands to the server's real sessions
-//! (see `Cluster::request`).
+//! Half of the clients behave like plain Redis clients: they send each request once, to one node, and sometimes change
+//! nodes. The others use Quorate's client library (`commands`), and sometimes resend a write that was already answered
+//! (`probes`). All requests go as Redis commands through the server's real sessions (`Cluster::request`).
 //!
-//! A client sends one request and waits for its answer, or pipelines several, mostly on one key; more of them about
-//! when a fault strikes. Every shard has keys of each kind that can be judged as it grows (see `judge`); some keys get
-//! commands of other kinds, which are judged at the end only (see `record`). On shard 0, which is flushed now and then,
-//! effects are compared between the replicas only. Every shard also has a group of keys for collections and transactions
-//! (see `group`).
+//! A client sends one request at a time or pipelines several, mostly on one key, with extra bursts around faults. Every
+//! shard has keys that are checked online, keys that are only checked at the end (see `checker`), and a key group for
+//! collections and transactions (`group`). Shard 0 is flushed now and then, so its keys are only compared between
+//! replicas.
 
 mod answers;
 mod commands;
@@ -35,7 +33,7 @@ use key::{Key, Kind, Operation, Use};
 use probes::Probe;
 use shipped::Running;
 
-/// Milliseconds that a request of the last phase may take.
+/// The timeout of a request in the liveness phase, in milliseconds.
 const LAST_TIMEOUT_MS: u32 = 500;
 
 /// A request that a node has not answered.
@@ -47,30 +45,30 @@ struct Pending {
 
 #[derive(Debug)]
 enum Sender {
-    /// A client of Redis, or the last phase: it is sent once.
+    /// A plain Redis client or the liveness phase. The request is sent once.
     Plain { operation: Operation, stream: u64 },
-    /// Quorate's client, for one of its commands.
+    /// An attempt by the client library for one of its commands.
     Shipped { command: u64 },
-    /// A client that sends once more what was answered.
+    /// A deliberate resend of a write that was already answered.
     Probe { client: usize, probe: Box<Probe> },
 }
 
 #[derive(Debug)]
 struct Client {
-    /// What it draws moves no other client.
+    /// The client's own random stream, so that removing one client does not change the others.
     rng: Rng,
     node: usize,
     mode: RouteMode,
-    /// What it pipelines is mostly on this key.
+    /// The key that most requests of the current pipeline use.
     key: usize,
     /// Requests of the pipeline that are not sent yet.
     left: u64,
-    /// Requests that are not answered, but for those of bursts.
+    /// The number of unanswered requests, not counting bursts.
     under_way: u32,
-    /// Every other client is Quorate's own.
+    /// Whether the client uses the client library. Every second client does.
     is_shipped: bool,
     machine: Machine,
-    /// What it sends once more.
+    /// Writes that the client will resend.
     probes: VecDeque<Probe>,
 }
 
@@ -81,17 +79,17 @@ pub struct Outcomes {
     pub writes_done: u64,
     /// Reads that were answered.
     pub reads_done: u64,
-    /// Requests that were said not to be applied.
+    /// Requests that were reported as not applied.
     pub refused: u64,
     /// Writes of unknown outcome, those of dead nodes included.
     pub unknown: u64,
-    /// Requests sent elsewhere.
+    /// Requests that were redirected.
     pub redirected: u64,
-    /// Writes sent again under their session until their outcome was known.
+    /// Retries of writes under a session, after an attempt without an answer.
     pub repeated: u64,
-    /// Writes sent again under their session although it was.
+    /// Deliberate resends of writes whose outcome was already known.
     pub probes: u64,
-    /// Writes of which a status told that they never run.
+    /// Writes that a status query reported as never going to run.
     pub settled: u64,
     /// Whole histories for which the linearizability checker's budget did not suffice.
     pub unjudged: u64,
@@ -110,11 +108,11 @@ impl Outcomes {
     }
 }
 
-/// All clients.
+/// The clients of the key-value workload, and their checkers.
 pub(crate) struct Workload {
     plan: LoadPlan,
     stale_reads: bool,
-    /// The largest values; zero: none are large.
+    /// The size of the largest values. Zero if there are no large values.
     value_bytes: u64,
     rng: Rng,
     nodes: usize,
@@ -122,7 +120,7 @@ pub(crate) struct Workload {
     clients: Vec<Client>,
     pending: BTreeMap<RequestId, Pending>,
     next_id: u64,
-    /// Commands of Quorate's clients.
+    /// The commands in progress in the client library.
     running: BTreeMap<u64, Running>,
     last_command: u64,
     todo: Vec<Todo>,
@@ -131,7 +129,7 @@ pub(crate) struct Workload {
     recorder: Recorder,
 }
 
-/// A request to be.
+/// The parameters of a request that is about to be generated.
 struct Ask {
     asker: Asker,
     node: usize,
@@ -141,20 +139,20 @@ struct Ask {
     timeout_ms: u32,
 }
 
-/// What follows for the surroundings of the clients.
+/// An action that the workload needs the event loop to take.
 #[derive(Debug)]
 pub(crate) enum Todo {
-    /// A request reaches its node.
+    /// Send a request to a node.
     Issue { node: usize, request: ClientRequest },
-    /// A command of Quorate's client goes on then, or now if that is over.
+    /// Resume a command of the client library at this time, or at once if it has passed.
     Wake { command: u64, at_us: u64 },
-    /// A request has ended.
+    /// A request has ended, so its client may continue.
     Ended { asker: Asker, ok: bool },
 }
 
 impl Workload {
-    /// `routes`: the shards and their slots. `stale_reads`: clocks may leave the bound that leases count on, so
-    /// reads may be stale. `value_bytes`: the largest values, if some are large.
+    /// `routes` are the initial shards. `stale_reads` is set if clock faults may break leases. `value_bytes` is the
+    /// size of the largest values, or zero.
     pub(crate) fn new(
         plan: LoadPlan,
         stale_reads: bool,
@@ -221,7 +219,7 @@ impl Workload {
         self.clients[client].rng.range_log(10, most_us.max(20))
     }
 
-    /// The tasks of the last phase: a write on every shard through every node.
+    /// The final writes of the liveness phase: one on every shard through every node.
     pub(crate) fn last_writes(&self, is_of_cluster: impl Fn(usize) -> bool) -> Vec<LastTask> {
         let mut tasks = Vec::new();
         let mut shard = None;
@@ -235,7 +233,7 @@ impl Workload {
         tasks
     }
 
-    /// The tasks of the last phase: a read of every key that is judged by it.
+    /// The final reads of the liveness phase: one for every key whose checker needs it.
     pub(crate) fn last_reads(&self) -> Vec<LastTask> {
         let judged = self
             .keys
@@ -249,12 +247,11 @@ impl Workload {
         judged.map(|(key, _)| LastTask::Read { key }).collect()
     }
 
-    /// What the clients' surroundings have to do now.
     pub(crate) fn take_todo(&mut self) -> Vec<Todo> {
         std::mem::take(&mut self.todo)
     }
 
-    /// A client asks for something. Returns false if its node is down, and then it looks for another one.
+    /// Sends a client's next request. Returns false if its node is down, after picking another node for the next try.
     pub(crate) fn next(&mut self, now_us: u64, asker: Asker, nodes: &[Node]) -> bool {
         let (Asker::Client(client) | Asker::Burst { client, .. }) = asker else {
             return true;
@@ -306,20 +303,19 @@ impl Workload {
         true
     }
 
-    /// How long a node may take for a client's next request.
+    /// Draws the timeout of a client's next request.
     fn timeout_ms(&mut self, client: usize) -> u32 {
         let (low, high) = (self.plan.timeout_ms_min, self.plan.timeout_ms_max);
         let rng = &mut self.clients[client].rng;
         rng.range(u64::from(low), u64::from(high)) as u32
     }
 
-    /// Order is promised on one connection: to one node, in one mode.
+    /// The stream id of a connection: one client to one node in one mode. Order is only guaranteed within a stream.
     fn stream(&self, client: usize, node: usize, mode: RouteMode) -> u64 {
         (2 * (client * self.nodes + node)) as u64 + u64::from(mode == RouteMode::Redirect)
     }
 
-    /// When a client that has just sent a request sends the next one without waiting for the answer, if so:
-    /// microseconds from now.
+    /// The delay in microseconds until a client pipelines its next request, if its pipeline has one left.
     pub(crate) fn sends_on_us(&mut self, client: usize) -> Option<u64> {
         let state = &mut self.clients[client];
         if state.left == 0 {
@@ -332,7 +328,7 @@ impl Workload {
         })
     }
 
-    /// The keys that stand for groups.
+    /// The indexes of the keys that are key groups.
     pub(crate) fn groups(&self) -> Vec<usize> {
         let is_group = |key: &usize| matches!(self.keys[*key].history, Use::Group(_));
         (0..self.keys.len()).filter(is_group).collect()
@@ -343,14 +339,14 @@ impl Workload {
         self.keys.iter().map(Key::slot).collect()
     }
 
-    /// A client's request has ended; when it begins something new, if so: microseconds from now.
+    /// Records the end of a client's request. If that completes its pipeline, returns its think time in microseconds.
     pub(crate) fn thinks_us(&mut self, client: usize) -> Option<u64> {
         let state = &mut self.clients[client];
         state.under_way -= 1;
         (state.left == 0 && state.under_way == 0).then(|| state.rng.below(self.plan.think_us_max))
     }
 
-    /// A request of the last phase.
+    /// Sends a request of the liveness phase.
     pub(crate) fn last(&mut self, now_us: u64, task: LastTask, nodes: &[Node]) {
         let mut rng = self.rng.fork();
         let (key, node, reads) = match task {
@@ -419,7 +415,7 @@ impl Workload {
     }
 
     fn send(&mut self, node: usize, mut request: ClientRequest, sender: Sender) {
-        // It is judged like any other: clients are promised the same.
+        // Follower reads are checked like all others, because they have the same guarantees.
         if mix(request.stream, request.id.0) % 100 < self.plan.follower_percent {
             request.read_from = ReadFrom::Follower;
         }
@@ -429,7 +425,7 @@ impl Workload {
     }
 }
 
-/// In a history. Those who ask in the last phase get numbers that no client has.
+/// The client's number in the history. Requests of the liveness phase get numbers that no client has.
 fn client_number(asker: Asker) -> u64 {
     const LAST: u64 = 1_000;
     match asker {

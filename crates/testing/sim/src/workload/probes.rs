@@ -1,5 +1,5 @@
-//! What no client does that behaves well: writes under a session are sent once more although their outcome is known, to
-//! see that they do not run again (rules S).
+//! Checks exactly-once sessions (rules S) with *probes*: a write is deliberately resent although its outcome is known,
+//! and must not run again. A well-behaved client never does this.
 
 use bytes::Bytes;
 use quorate_client_core::{Command, Once};
@@ -11,31 +11,32 @@ use crate::violation::Violation;
 
 pub(super) const SESSION: &str = "a session's write runs once and keeps its answer";
 
-/// One in so many writes that have their answer is sent once more.
+/// One in this many answered writes is probed.
 const PROBED: u64 = 6;
 
-/// What becomes of a write that is sent once more.
+/// The kinds of probes, and what each expects.
 #[derive(Debug)]
 pub(super) enum Expected {
-    /// The same write: it gets this answer, or none.
+    /// The same write. If it is answered, it must get this answer.
     Same(Answer),
-    /// Another write under the same identity, which never runs.
+    /// A different write with the same identity. It must not run.
     Other,
-    /// The same write by a client that says it does not want the answer: it never runs.
+    /// The same write, acknowledging its own answer. It must not run.
     Acknowledged,
-    /// The same write, which was settled as one that never runs.
+    /// The same write, after a status query said that it never runs. It must not run.
     Settled,
 }
 
 impl Expected {
-    /// Whether a write that has its answer is sent once more, and how.
+    /// Decides whether and how an answered write is probed.
     pub(super) fn draw(rng: &mut Rng, answer: &Answer, body: &ForwardBody, once: Once) -> Option<Self> {
         if !rng.one_in(PROBED) {
             return None;
         }
-        // A write on no key is remembered where it ran. A split may send another one elsewhere, where it is new (S4).
+        // A write without a key is only remembered by the shard where it ran. After a split, another write may go to
+        // the other half, where its identity is new (S4).
         let has_slot = matches!(body, ForwardBody::Write(op) if kv::slot_of_op(op).is_some());
-        // What is acknowledged while it is under way may have run, and its client cannot know.
+        // Acknowledging this write also acknowledges all earlier ones, so none of those may still be in flight.
         let is_lowest = once.lowest == once.write.seq;
         Some(match rng.below(4) {
             0 if has_slot => Self::Other,
@@ -44,7 +45,7 @@ impl Expected {
         })
     }
 
-    /// What is sent, and the lowest number that is said to be wanted. `neighbour`: the key of another write.
+    /// The probe's request and its lowest unacknowledged sequence number. `neighbour` is the key for a different write.
     pub(super) fn request(&self, body: &ForwardBody, seq: u64, neighbour: Bytes) -> (ForwardBody, u64) {
         match self {
             Self::Same(_) | Self::Settled => (body.clone(), 0),
@@ -72,7 +73,7 @@ impl Expected {
     }
 }
 
-/// A write that is sent once more.
+/// A write that is about to be resent.
 #[derive(Debug)]
 pub(super) struct Probe {
     pub(super) key: usize,
@@ -83,7 +84,7 @@ pub(super) struct Probe {
 }
 
 impl Probe {
-    /// Judges what it got.
+    /// Checks the probe's outcome.
     pub(super) fn judge(&self, outcome: &ClientOutcome) -> Result<(), Violation> {
         if self.expected.fits(outcome) {
             return Ok(());

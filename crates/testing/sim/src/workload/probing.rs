@@ -1,4 +1,4 @@
-//! Sending once more what was answered.
+//! Schedules and sends the probes that `probes` defines: deliberate resends of answered writes.
 
 use bytes::Bytes;
 use quorate_client_core::Command;
@@ -12,7 +12,8 @@ use crate::cluster::{Asker, Node};
 use crate::violation::Violation;
 
 impl Workload {
-    /// A client is to send this write once more. Until then it keeps `command`, so that the answer stays wanted.
+    /// Queues a probe. The client keeps `command` until the probe ends, so that the library does not acknowledge the
+    /// answer.
     pub(super) fn plan_probe(
         &mut self,
         client: usize,
@@ -22,9 +23,9 @@ impl Workload {
         command: Option<Command>,
     ) {
         let key = wanted.operation.key;
-        // Of the same slot, or a split would part it from the session's row.
+        // Use a key in the same slot, or a split could separate it from the session's record.
         let neighbour = match self.keys[key].settled() {
-            // The databases from 1 on have the slot of the empty key.
+            // Databases other than 0 use the slot of the empty key.
             name if name.is_empty() => name,
             name => Bytes::from([b"{", &name[..], b"}probe"].concat()),
         };
@@ -38,7 +39,7 @@ impl Workload {
         });
     }
 
-    /// Sends what a client has to send once more, if anything.
+    /// Sends the client's next probe, if it has one. Returns whether it did.
     pub(super) fn send_probe(&mut self, client: usize, nodes: &[Node]) -> bool {
         let state = &mut self.clients[client];
         let node = state.node;
@@ -65,7 +66,7 @@ impl Workload {
         true
     }
 
-    /// It was answered, or lost with its node.
+    /// Checks a probe's outcome. `None` means that its node died.
     pub(super) fn probe_ended(
         &mut self,
         client: usize,

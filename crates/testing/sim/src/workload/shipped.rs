@@ -1,4 +1,5 @@
-//! Quorate's client as a simulation runs it: `quorate-client` without its connections.
+//! Adapts the state machine of `quorate-client` to the simulator, which takes the place of the library's sockets and
+//! timers.
 
 use quorate_client_core::resp::Reply;
 use quorate_client_core::{
@@ -11,10 +12,10 @@ use quorate_store::{ClientOutcome, Refusal, RequestId, error_replies};
 use super::key::Operation;
 use crate::rng::Rng;
 
-/// Milliseconds that a command may take.
+/// The range of a command's total timeout, in milliseconds.
 pub(super) const DEADLINE_MS: (u64, u64) = (100, 5_000);
 
-/// A client's machine: each has settings of its own.
+/// Creates a client's state machine with random settings.
 pub(super) fn machine(rng: &mut Rng, nodes: usize) -> Machine {
     let mut between = |low, high| Moment::from_millis(rng.range_log(low, high));
     let settings = Settings {
@@ -22,7 +23,7 @@ pub(super) fn machine(rng: &mut Rng, nodes: usize) -> Machine {
         reopen: between(1_000, 60_000),
         outage_ends: rng.one_in(8),
     };
-    // As those that nodes tell: the port is the store's id.
+    // The same addresses that the nodes report: the port is the store's id.
     let nodes: Vec<String> = (1..=nodes).map(|id| format!("n{id}:{id}")).collect();
     Machine::new(&nodes, settings, rng.next_u64())
 }
@@ -43,7 +44,7 @@ pub(super) fn session(write: Identity, lowest: u64) -> Session {
     }
 }
 
-/// A command that is under way.
+/// A command in progress in the client library.
 #[derive(Debug)]
 pub(super) struct Running {
     pub(super) number: u64,
@@ -53,27 +54,27 @@ pub(super) struct Running {
     pub(super) slot: Option<u16>,
     pub(super) deadline_us: u64,
     pub(super) state: State,
-    /// The state lasts until then at most.
+    /// When the current state times out.
     pub(super) until_us: u64,
     pub(super) attempts: u64,
-    /// What the last reply stands for.
+    /// The outcome behind the last reply.
     pub(super) said: Option<ClientOutcome>,
 }
 
 #[derive(Debug)]
 pub(super) enum Goal {
-    /// What an application wants.
+    /// An application's operation.
     Operation(Wanted),
-    /// Whether the write of this identity ran, which an application wanted.
+    /// An application's status query for the write with this identity.
     Status(Wanted, Identity),
-    /// What the client asks for itself.
+    /// A call that the library makes for itself.
     BackgroundCall(BackgroundCall),
 }
 
 #[derive(Debug)]
 pub(super) struct Wanted {
     pub(super) operation: Operation,
-    /// Its name in the record.
+    /// The operation's id in the recorded history.
     pub(super) id: RequestId,
     pub(super) body: ForwardBody,
 }
@@ -86,7 +87,7 @@ pub(super) enum State {
         attempt: RequestId,
         route: Route,
         since_us: u64,
-        /// The connection breaks before the attempt's time is over.
+        /// Whether the connection breaks before the attempt times out.
         breaks: bool,
     },
     /// The attempt has ended.
@@ -94,12 +95,12 @@ pub(super) enum State {
 }
 
 impl Running {
-    /// Whether there is something to do. Commands are also woken for what they do not wait for any more.
+    /// Whether the command can continue. Wake-ups may be spurious.
     pub(super) fn is_due(&self, now_us: u64) -> bool {
         matches!(self.state, State::AwaitsSession | State::Ended(..)) || self.until_us <= now_us
     }
 
-    /// How the last attempt ended, if there was one since the machine was asked.
+    /// Takes the result of the last attempt, if one was made since the state machine's last step.
     pub(super) fn take_end(&mut self, now_us: u64) -> Option<(AttemptEnd, Route)> {
         match std::mem::replace(&mut self.state, State::Sleeps) {
             State::Sleeps | State::AwaitsSession => None,
@@ -114,7 +115,8 @@ impl Running {
         }
     }
 
-    /// A node answers an attempt, or has died with it. Returns whether the command waits for this one.
+    /// Records the answer to an attempt, or `None` if its node died. Returns false if the command is not waiting for
+    /// this attempt.
     pub(super) fn attempt_ended(&mut self, id: RequestId, outcome: Option<&ClientOutcome>) -> bool {
         let State::Sent { attempt, route, .. } = &self.state else {
             return false;
@@ -131,7 +133,7 @@ impl Running {
         true
     }
 
-    /// What a node replies when its store says this.
+    /// The RESP reply that a node would send for this outcome.
     fn reply_to(&self, outcome: &ClientOutcome) -> Reply {
         let is_write = match &self.goal {
             Goal::Operation(wanted) => matches!(wanted.body, ForwardBody::Write(_)),
@@ -139,7 +141,7 @@ impl Running {
         };
         let text = match outcome {
             ClientOutcome::Done(Answer::Error(error)) => error.to_string().into_bytes(),
-            // What it holds is known by what the store said.
+            // The content does not matter here, because `said` keeps the real answer.
             ClientOutcome::Done(_) => return Reply::Nil,
             ClientOutcome::Unknown(UnknownReason::Forgotten) if matches!(self.goal, Goal::Status(..)) => {
                 return Reply::Nil;
@@ -160,12 +162,12 @@ impl Running {
     }
 }
 
-/// The first microsecond at which a moment has come.
+/// Converts a time to microseconds, rounding up.
 pub(super) fn micros(moment: Moment) -> u64 {
     moment.as_nanos().div_ceil(1000) as u64
 }
 
-/// What the client told its application. `said` is what its last reply stands for.
+/// The outcome that the library reported to the application. `said` is the outcome behind the last reply.
 pub(super) fn outcome_of(result: &Result<Reply, Error>, said: Option<ClientOutcome>) -> ClientOutcome {
     match (result, said) {
         (Ok(_) | Err(Error::Refused(_)), Some(said)) => said,

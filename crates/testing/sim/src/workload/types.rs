@@ -1,5 +1,5 @@
-//! Commands on collections that the checker's model does not know, and collections of many elements. What they leave is
-//! compared between the replicas, and its rows must fit together.
+//! Generates commands on large collections, including commands that the checker's model does not cover. The replies are
+//! not checked. The oracles compare the resulting data between replicas and check its structure.
 
 use bytes::Bytes;
 use quorate_proto::{Op, Run};
@@ -8,7 +8,7 @@ use crate::rng::Rng;
 
 /// Elements of a command that makes a collection large.
 const MANY: u64 = 200;
-/// More elements than one entry of a sweep removes.
+/// More elements than one garbage collection entry removes.
 const BEYOND_A_SWEEP: usize = 1100;
 
 /// A write on this key, or a transaction of several on it and on a neighbour in its slot.
