@@ -1,17 +1,17 @@
-//! The append oracle: a key to which clients append distinguishable tokens shows by its value alone what became
-//! of each append. It costs nothing, and its message is plainer than that of a search.
+//! A fast check for a key to which clients append unique tokens. The final value alone shows what became of each
+//! append, so no search is needed, and the error message is simpler than a search's.
 
 use std::collections::BTreeMap;
 
 use super::history::{Command, History, Operation, Outcome, show_value};
 
-/// Judges a key by its value at the end: each acknowledged append is there once, each of unknown outcome at most
-/// once, a refused one never; those of one client stand in the order in which it sent them; and there is nothing
-/// else. Tokens must not contain each other, such as `x 1 7 y` (the seventh of client 1).
+/// Checks a key's final value. It must contain each acknowledged append once, each append with an unknown outcome at
+/// most once, and nothing else. One client's appends must be in the order in which it sent them. No token may contain
+/// another; `x 1 7 y` (the seventh of client 1) is a suitable form.
 ///
 /// # Errors
 ///
-/// What is not so.
+/// A description of the first violation.
 pub fn check_appends(history: &History, key: &[u8], value: &[u8]) -> Result<(), String> {
     let mut by_client: BTreeMap<u64, Vec<(&Operation, &[u8])>> = BTreeMap::new();
     for operation in history

@@ -1,4 +1,4 @@
-//! Sets of small numbers, as the search keeps them by the million, and a fast hash for them.
+//! A bit set for the operations that the search has linearized, and a fast hash for the search's tables.
 
 use std::hash::{BuildHasherDefault, Hasher};
 
@@ -39,8 +39,8 @@ impl Bits {
         self.full = self.full.min(at / 64);
     }
 
-    /// The set without the words at its beginning that are full and those at its end that are empty, and how many
-    /// are full: a long history differs from point to point in a short window only.
+    /// A compact cache key: the number of leading full words, then the words up to the last non-empty one. In a long
+    /// history only a short window is partly linearized.
     pub(super) fn compact(&self) -> Vec<u64> {
         let mut key = vec![self.full as u64];
         let mut left = self.count - self.full * 64;

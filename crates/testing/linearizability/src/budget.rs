@@ -1,20 +1,21 @@
-//! What a check may cost, so that it ends with "unknown" rather than not at all.
+//! Limits for a check. Checking linearizability is NP-complete, so a check must be able to give up with the verdict
+//! "unknown".
 
 use std::time::{Duration, Instant};
 
-/// What a check may cost.
+/// The limits of a check.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Budget {
     /// Steps that the search may take for one key: points visited and transitions tried.
     pub steps: u64,
-    /// Bytes that may be kept at a time, about.
+    /// The approximate memory limit in bytes.
     pub bytes: usize,
     /// Wall time, if any, for all keys together. A verdict then depends on the machine.
     pub time: Option<Duration>,
 }
 
 impl Default for Budget {
-    /// Fifty million steps, half a gigabyte, any time.
+    /// Fifty million steps, half a gigabyte, and no time limit.
     fn default() -> Self {
         Self {
             steps: 50_000_000,
@@ -24,13 +25,13 @@ impl Default for Budget {
     }
 }
 
-/// A budget that is being used.
+/// The budget of a running check, with its time limit as a deadline.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     pub(super) steps: u64,
     pub(super) bytes: usize,
     pub(super) until: Option<(Instant, Duration)>,
-    /// Steps of the first attempt, if not as many as the search finds right.
+    /// Overrides the step limit of the search's first attempt, for tests.
     pub(super) first_attempt: Option<u64>,
 }
 
@@ -46,7 +47,7 @@ impl Budget {
 }
 
 impl Limits {
-    /// The same with another number of steps.
+    /// Lowers the step limit to at most `steps`.
     pub(super) fn with_steps(self, steps: u64) -> Self {
         Self {
             steps: steps.min(self.steps),

@@ -1,11 +1,11 @@
-//! Directories of histories whose verdicts are known. The checker is itself judged by them.
+//! Finds history files with known verdicts, which test the checker itself.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The file that names the verdicts of a directory's `*_NUMBER.log` files, a line each: `NUMBER linearizable` or
+/// The file that lists the verdicts of a directory's `*_NUMBER.log` files, one per line: `NUMBER linearizable` or
 /// `NUMBER not-linearizable`.
 const EXPECTED: &str = "EXPECTED.txt";
 
@@ -14,7 +14,7 @@ const EXPECTED: &str = "EXPECTED.txt";
 pub struct KnownHistory {
     /// The file.
     pub path: PathBuf,
-    /// Its verdict.
+    /// The expected verdict.
     pub is_linearizable: bool,
 }
 

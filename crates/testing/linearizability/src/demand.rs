@@ -1,15 +1,15 @@
-//! For tests: a history must be linearizable.
+//! An assertion for tests: a history must be linearizable.
 
 use super::budget::Budget;
 use super::history::History;
 use super::{Verdict, check_kv, html};
 
-/// Judges a history of keys with values. Says on standard output if the budget did not suffice.
+/// Checks a key-value history. If the budget runs out, says so on standard output and passes.
 ///
 /// # Panics
 ///
-/// When it is not linearizable: with the explanation, and the name of a page that draws it, in the directory for
-/// temporary files.
+/// When the history is not linearizable. The message has the explanation, and the path of an HTML visualization in the
+/// temporary directory.
 pub fn assert_linearizable(name: &str, history: &History, budget: &Budget) {
     let verdict = check_kv(history, budget);
     match &verdict {

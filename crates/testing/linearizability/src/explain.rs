@@ -1,11 +1,12 @@
-//! Why a key's history has no order: the smallest set of outcomes that contradict each other.
+//! Explains why a key's history is not linearizable, by shrinking it to a minimal set of outcomes that contradict each
+//! other.
 //!
-//! Leaving out an operation proves nothing: a read without the write that it saw is illegal, too. What loses no
-//! order is to *forget an outcome*: to treat an operation as one of unknown outcome. So the history is first cut
-//! behind the first answer that cannot be (what is under way there has no outcome yet), and then outcomes are
-//! forgotten, in large parts and in small ones, as long as there is no order nevertheless. The outcomes that are
-//! left, the *core*, contradict each other whatever became of all other operations; forgetting any one of them
-//! resolves the contradiction.
+//! Removing an operation would prove nothing, because a read without the write that it saw is illegal too. The safe
+//! reduction is to *forget an outcome*, that is, to mark the operation as unknown: this can only add valid orders.
+//!
+//! The history is first cut after the earliest impossible answer. Then outcomes are forgotten in ever smaller chunks
+//! (delta debugging) for as long as it stays illegal. The remaining outcomes, the *core*, contradict each other
+//! whatever became of the other operations, and forgetting any one of them resolves the contradiction.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -17,38 +18,38 @@ use super::history::{Operation, Outcome, Unit, show_value};
 use super::model::Model;
 use super::search::{Found, Longest, search};
 
-/// Steps for one of the many searches of an explanation.
+/// The step limit for each of the many searches of an explanation.
 const STEPS_OF_A_SEARCH: u64 = 2_000_000;
-/// Steps for all of them.
+/// The step limit for all searches of an explanation together.
 const STEPS_MAX: u64 = 100_000_000;
 
-/// A part that an operation plays in an explanation.
+/// The role of an operation in an explanation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Part {
-    /// Its outcome is one of those that contradict each other.
+    /// The operation's outcome is part of the contradiction.
     Core,
-    /// It is near them, or may be where a value came from; its outcome makes no difference.
+    /// The operation is close in time or may be the source of a value, but its outcome does not matter.
     Context,
 }
 
-/// The smallest part of a history that was found to have no order.
+/// The smallest part of a history that was found not to be linearizable.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Explanation {
     /// The key.
     pub key: Bytes,
     /// Operations on the key in the whole history.
     pub key_operations: usize,
-    /// The operations by invocation.
+    /// The operations, sorted by invocation time.
     pub operations: Vec<(Operation, Part)>,
     /// From the first invocation to the last answer in the core.
     pub window: (u64, u64),
     /// The longest order of the core that the model allows, as positions in `operations`.
     pub order: Vec<usize>,
-    /// What the key then holds, for people.
+    /// A readable form of the key's state after `order`.
     pub then_holds: String,
-    /// The operations of the core of which one would have to be next and none can be, as positions.
+    /// The positions of the core operations that would have to come next, none of which the model allows.
     pub stuck: Vec<usize>,
-    /// Whether the core is known to be minimal; otherwise the budget ended before.
+    /// Whether the core is known to be minimal. False if the budget ran out first.
     pub is_minimal: bool,
     /// The history's unit of time.
     pub unit: Unit,
@@ -86,7 +87,7 @@ impl<M: Model> Shrinker<'_, M> {
         found == Found::Nothing
     }
 
-    /// The history up to the first answer that cannot be.
+    /// Cuts the history after the earliest impossible answer, by binary search.
     fn cut(&mut self, operations: Vec<Operation>) -> Vec<Operation> {
         let mut ends: Vec<u64> = operations.iter().filter_map(Operation::ended).collect();
         ends.sort_unstable();
@@ -179,7 +180,7 @@ pub(super) fn explain<M: Model>(
     describe(model, &whole, &shrunk, &longest.order, shrinker.is_certain, unit)
 }
 
-/// Says how far an order of one key's operations goes, with all their outcomes.
+/// Explains by the longest valid order only, without shrinking the history.
 pub(super) fn unshrunk<M: Model>(model: &M, operations: &[Operation], limits: Limits) -> Explanation {
     let mut whole = operations.to_vec();
     whole.sort_by_key(|operation| operation.invoked);
@@ -189,7 +190,7 @@ pub(super) fn unshrunk<M: Model>(model: &M, operations: &[Operation], limits: Li
     describe(model, &whole, &whole, &longest.order, false, Unit::Events)
 }
 
-/// `shrunk` begins as `whole` does, with outcomes forgotten and the end cut off.
+/// Builds the explanation. `shrunk` is a prefix of `whole` in which some outcomes are forgotten.
 fn describe<M: Model>(
     model: &M,
     whole: &[Operation],

@@ -1,6 +1,6 @@
-//! Where a value came from. Clients mostly write values that can be told apart, so a value that was read tells
-//! which write it saw last, and that this write took effect before that read and was not overwritten yet. The
-//! search uses this only to choose what it tries first; a wrong guess costs time, never a verdict.
+//! A heuristic for the order of the search. Clients mostly write unique values, so a read reveals which write it saw
+//! last, and that this write had not been overwritten yet. The search only uses this to choose what to try first. A
+//! wrong guess costs time, but never changes the verdict.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::history::{Answer, Command, Operation};
 
-/// Of each operation: the latest invocation of an operation whose answer shows what it wrote.
+/// For each operation, the latest invocation of an operation whose answer contains what it wrote.
 pub(super) fn last_shown(operations: &[&Operation]) -> Vec<Option<u64>> {
     let mut writes: HashMap<&[u8], Vec<usize>> = HashMap::new();
     let (mut put_lengths, mut append_lengths) = (BTreeSet::new(), BTreeSet::new());
@@ -32,7 +32,7 @@ pub(super) fn last_shown(operations: &[&Operation]) -> Vec<Option<u64>> {
             continue;
         };
         for part in parts(value, &put_lengths, &append_lengths) {
-            // A value that many wrote tells nothing.
+            // A value that several operations wrote identifies none of them.
             if let Some([write]) = writes.get(part).map(Vec::as_slice) {
                 shown[*write] = shown[*write].max(Some(operation.invoked));
             }
@@ -41,10 +41,10 @@ pub(super) fn last_shown(operations: &[&Operation]) -> Vec<Option<u64>> {
     shown
 }
 
-/// Lengths of values beyond which looking for parts would cost more than it helps.
+/// With more distinct value lengths than this, the heuristic would cost more than it saves.
 const LENGTHS_MAX: usize = 16;
 
-/// What was put may be the beginning of a value, what was appended its end.
+/// The prefixes of a value that a put may have written, and the suffixes that an append may have written.
 fn parts<'a>(
     value: &'a Bytes,
     put_lengths: &'a BTreeSet<usize>,

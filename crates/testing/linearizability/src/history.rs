@@ -1,4 +1,4 @@
-//! What clients did and saw: the operations of a history, and how they are recorded.
+//! Histories: the operations of concurrent clients, with their invocation times and outcomes.
 
 use std::fmt;
 
@@ -11,15 +11,15 @@ use super::run::{Reply, Run, is_read, show_replies};
 pub enum Command {
     /// Answers the value.
     Get,
-    /// Sets the value. Answers whether it did; with `get` the value before.
+    /// Sets the value. Answers whether it did, or with `get` the previous value.
     Put {
         /// The value.
         value: Bytes,
-        /// When it takes effect.
+        /// The condition under which the put takes effect.
         condition: Condition,
         /// What becomes of the deadline.
         deadline: Deadline,
-        /// Answer the value before.
+        /// Whether the answer is the previous value.
         get: bool,
     },
     /// Adds to the end of the value. Answers the new length in bytes.
@@ -30,9 +30,9 @@ pub enum Command {
     /// Overwrites a part of the value, padding with zeros up to it. Answers the new length in bytes. An empty
     /// part changes nothing.
     SetRange {
-        /// Where, in bytes.
+        /// The offset in bytes.
         offset: u64,
-        /// What.
+        /// The bytes to write.
         value: Bytes,
     },
     /// Adds to the value, a decimal 64-bit integer; absent counts as 0. Answers the sum.
@@ -42,9 +42,9 @@ pub enum Command {
     },
     /// Removes the value. Answers whether there was one.
     Delete,
-    /// Removes the value. Answers it.
+    /// Removes the value and answers it.
     GetDelete,
-    /// Gives the value a deadline, at which it vanishes. Answers whether there was a value.
+    /// Gives the value a deadline (an expiry time). Answers whether there was a value.
     Expire,
     /// Takes the deadline away. Answers whether there was a value with one.
     Persist,
@@ -53,7 +53,7 @@ pub enum Command {
         /// What becomes of the deadline.
         deadline: Deadline,
     },
-    /// Runs commands on the keys of a group, whose name stands in the key's place. Answers with their replies.
+    /// Runs Redis commands on a group of keys, and answers with their replies. The operation's key is the group's name.
     Run(Box<Run>),
 }
 
@@ -64,21 +64,21 @@ pub enum Condition {
     Always,
     /// If there is no value.
     IfAbsent,
-    /// If there is one.
+    /// If there is a value.
     IfPresent,
     /// If the value is this one: compare-and-set.
     IfEquals(Bytes),
 }
 
-/// What a put does with the deadline. A value with a deadline may vanish at any later moment: clocks decide when,
-/// and a history says nothing about clocks.
+/// What a put does with the key's deadline (its expiry time). A value with a deadline may expire at any later moment,
+/// because a history says nothing about the servers' clocks.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Deadline {
-    /// The value has none.
+    /// Removes the deadline.
     Clear,
-    /// As the value before.
+    /// Keeps the deadline of the previous value.
     Keep,
-    /// The value has one.
+    /// Sets a deadline.
     Set,
 }
 
@@ -111,7 +111,7 @@ impl Command {
         Self::Append { value: value.into() }
     }
 
-    /// A command that does the same to every value, whatever it answers.
+    /// A canonical command with the same effect on every state, ignoring the answer.
     pub(super) fn effect(&self) -> Self {
         match self {
             Self::Put {
@@ -136,7 +136,7 @@ impl Command {
         }
     }
 
-    /// Whether it never changes anything.
+    /// Whether the command never changes the state.
     #[must_use]
     pub fn is_read(&self) -> bool {
         match self {
@@ -147,10 +147,10 @@ impl Command {
     }
 }
 
-/// What a client was told by a command that took effect, or that was refused by the value which it met.
+/// The answer to a command that ran, including one that failed because of the key's value.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Answer {
-    /// Nothing that could be compared.
+    /// Success, without a result to compare.
     Done,
     /// A value, or that there is none.
     Value(Option<Bytes>),
@@ -158,7 +158,7 @@ pub enum Answer {
     Int(i64),
     /// Whether something was there, or a condition held.
     Bool(bool),
-    /// The value is none that the command works on, or not what it was to be; nothing was changed.
+    /// The value had the wrong type or failed a precondition, and nothing was changed.
     Refused,
     /// The reply to each command of a [`Command::Run`].
     Replies(Vec<Reply>),
@@ -167,39 +167,39 @@ pub enum Answer {
 /// How an operation ended. Times are in the history's unit, by one clock for all clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// It took effect between its invocation and `at`.
+    /// The operation took effect between its invocation and `at`.
     Done {
         /// When the answer came.
         at: u64,
-        /// What it was.
+        /// The answer.
         answer: Answer,
     },
-    /// It has not taken effect and never will.
+    /// The operation has not taken effect and never will.
     NotApplied {
-        /// When that was known.
+        /// When the client learned this.
         at: u64,
     },
-    /// It may take effect at any moment after its invocation, once, or never.
+    /// The operation may take effect once, at any moment after its invocation, or never.
     Unknown,
 }
 
 /// One operation of one client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Operation {
-    /// Who. For people: nothing is concluded from it.
+    /// The client's number. The search does not use it.
     pub client: u64,
-    /// On what.
+    /// The key, or the name of a key group.
     pub key: Bytes,
-    /// What.
+    /// The command.
     pub command: Command,
-    /// When it was invoked.
+    /// The time of the invocation.
     pub invoked: u64,
-    /// How it ended.
+    /// The outcome.
     pub outcome: Outcome,
 }
 
 impl Operation {
-    /// What it was answered; none if that is not known.
+    /// The answer. `None` if the outcome is unknown or the operation was not applied.
     #[must_use]
     pub fn answer(&self) -> Option<&Answer> {
         match &self.outcome {
@@ -208,7 +208,7 @@ impl Operation {
         }
     }
 
-    /// When it ended; none if that is not known.
+    /// The time at which the operation ended. `None` if its outcome is unknown.
     #[must_use]
     pub fn ended(&self) -> Option<u64> {
         match self.outcome {
@@ -218,7 +218,7 @@ impl Operation {
     }
 }
 
-/// What a history's keys are.
+/// The model that a history is checked against.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ModelKind {
     /// Keys with values: [`Kv`](super::Kv), and groups of keys: [`Group`](super::Group).
@@ -228,7 +228,7 @@ pub enum ModelKind {
 }
 
 impl ModelKind {
-    /// Its name in files and flags.
+    /// The model's name in files and flags.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -238,7 +238,7 @@ impl ModelKind {
     }
 }
 
-/// Names an operation of a history while it is under way.
+/// Identifies an operation within a history.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct OperationId(usize);
 
@@ -261,7 +261,7 @@ pub struct History {
     absent_is_empty: bool,
 }
 
-/// What a history's times count.
+/// The unit of a history's times.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Unit {
     /// Nanoseconds.
@@ -274,7 +274,7 @@ pub enum Unit {
 }
 
 impl History {
-    /// An empty history whose times count `unit`.
+    /// An empty history with times in `unit`.
     #[must_use]
     pub fn new(unit: Unit) -> Self {
         Self {
@@ -283,7 +283,7 @@ impl History {
         }
     }
 
-    /// A client invokes a command.
+    /// Records the invocation of a command.
     pub fn invoke(&mut self, client: u64, key: impl Into<Bytes>, command: Command, at: u64) -> OperationId {
         self.push(Operation {
             client,
@@ -294,7 +294,7 @@ impl History {
         })
     }
 
-    /// It took effect and was answered.
+    /// Records that an operation took effect and was answered.
     ///
     /// # Panics
     ///
@@ -303,7 +303,7 @@ impl History {
         self.end(id, at, Outcome::Done { at, answer });
     }
 
-    /// It took no effect and never will.
+    /// Records that an operation took no effect and never will.
     ///
     /// # Panics
     ///
@@ -341,13 +341,13 @@ impl History {
         &self.operations
     }
 
-    /// What its times count.
+    /// The unit of the history's times.
     #[must_use]
     pub fn unit(&self) -> Unit {
         self.unit
     }
 
-    /// Whether an absent key and an empty value are one.
+    /// Whether an absent key reads as an empty value.
     #[must_use]
     pub fn absent_is_empty(&self) -> bool {
         self.absent_is_empty
@@ -362,7 +362,7 @@ impl History {
 /// Bytes of a value that are shown.
 const SHOWN_BYTES: usize = 48;
 
-/// A value for people: text in quotes, the middle of a long one left out.
+/// Formats a value in quotes, leaving out the middle of a long one.
 pub(super) fn show_value(value: &[u8]) -> String {
     let quoted = |part: &[u8]| part.escape_ascii().to_string();
     if value.len() <= SHOWN_BYTES {
@@ -443,14 +443,14 @@ impl fmt::Display for Outcome {
 }
 
 impl fmt::Display for Operation {
-    /// Without times, whose unit the history knows.
+    /// Leaves out the times, because only the history knows their unit.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "client {}: {} -> {}", self.client, self.command, self.outcome)
     }
 }
 
 impl Unit {
-    /// A time for people.
+    /// Formats a time in this unit.
     #[must_use]
     pub fn show(self, time: u64) -> String {
         match self {

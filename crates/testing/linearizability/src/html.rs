@@ -1,6 +1,6 @@
-//! Draws why a history is illegal: one HTML page without external resources or scripts. A row for each client
-//! (more where operations overlap), a bar for each operation. Time runs to the right by rank, not to scale, so
-//! that short operations can be read beside long ones; an axis tells the times.
+//! Visualizes why a history is not linearizable, as one HTML page without external resources or scripts. Each client
+//! has a row (several if its operations overlap), and each operation a bar. The time axis is ordinal, not to scale, so
+//! that short operations stay readable next to long ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -9,13 +9,13 @@ use super::Verdict;
 use super::explain::{Explanation, Part};
 use super::history::{Operation, Outcome};
 
-/// Operations outside the core that are drawn at most; the nearest ones are chosen.
+/// The most operations outside the core that are drawn. The latest ones are chosen.
 const CONTEXT_MAX: usize = 300;
-/// Pixels of a chart with few moments.
+/// The width in pixels of a chart with few distinct times.
 const WIDTH: usize = 1200;
-/// Pixels of a lane.
+/// The height of a row in pixels.
 const LANE: usize = 30;
-/// Pixels for the clients' names.
+/// The width in pixels of the clients' names.
 const MARGIN: usize = 110;
 
 const STYLE: &str = "\
@@ -83,7 +83,7 @@ fn section(page: &mut String, explanation: &Explanation) {
     chart(page, explanation, &drawn);
 }
 
-/// What is drawn, as positions: all that the explanation speaks of, and the rest by nearness to the end.
+/// The positions of the operations to draw: the core, the longest order, and the latest of the others.
 fn choose(explanation: &Explanation) -> Vec<usize> {
     let operations = &explanation.operations;
     let mut chosen: BTreeSet<usize> = explanation.order.iter().copied().collect();
@@ -101,7 +101,7 @@ fn chart(page: &mut String, explanation: &Explanation, drawn: &[usize]) {
         .flatten()
         .collect();
     let ranks: BTreeMap<u64, usize> = moments.iter().copied().zip(0..).collect();
-    // Moments that an operation has are all in the table.
+    // `ranks` has the times of all drawn operations.
     let step = (WIDTH / (moments.len() + 3)).clamp(52, 130);
     let x = |moment: u64| MARGIN + ranks.get(&moment).copied().unwrap_or(0) * step;
     let right = MARGIN + (moments.len() + 3) * step;
@@ -156,13 +156,13 @@ fn chart(page: &mut String, explanation: &Explanation, drawn: &[usize]) {
     *page += "</div></div>\n";
 }
 
-/// The client of each lane, and the lane of each operation: one behind the other, where there is room.
+/// Assigns operations to rows so that none overlap. Returns the client of each row, and the row of each operation.
 fn lanes(operations: &[&Operation]) -> (Vec<u64>, Vec<usize>) {
     let clients: BTreeSet<u64> = operations.iter().map(|operation| operation.client).collect();
     let mut lanes = Vec::new();
     let mut lanes_of = vec![0; operations.len()];
     for client in clients {
-        // By lane of this client: when it is free again.
+        // For each row of this client, the time at which it is free again.
         let mut free_at: Vec<Option<u64>> = Vec::new();
         let begin = lanes.len();
         for (operation, lane) in operations.iter().zip(&mut lanes_of) {

@@ -1,27 +1,29 @@
-//! The linearizability checker: judges what clients did and saw, without knowing anything of the system.
+//! A linearizability checker in the style of Porcupine and Knossos. It checks a history of client operations against a
+//! sequential model, without knowing anything about the system under test.
 //!
-//! A history is linearizable (Herlihy and Wing, "Linearizability: a correctness condition for concurrent
-//! objects", 1990) if every operation can be given one moment between its invocation and its answer at which it
-//! took effect, such that the answers are those of an object that does one thing at a time. An operation of
-//! unknown outcome may have any moment after its invocation, or none. Keys are independent, so a history is
-//! judged key by key: it is linearizable if and only if each of its keys is. Keys that change together in transactions are
-//! a group, which is judged as one key.
+//! A history is linearizable (Herlihy and Wing, "Linearizability: a correctness condition for concurrent objects",
+//! 1990) if every operation can be given one instant between its invocation and its answer at which it took effect,
+//! such that the answers are those of an object that does one thing at a time. An operation with an unknown outcome may
+//! take effect at any instant after its invocation, or never.
+//!
+//! A history is linearizable if and only if the history of each key is, so keys are checked separately. Keys that
+//! change together in transactions form a group, which is checked like one key.
 //!
 //! | module | subject |
 //! | --- | --- |
 //! | `history` | operations, and how they are recorded |
-//! | `model` | what a correct key-value store or register would do |
-//! | `run`, `groups` | commands on lists, sets, sorted sets and hashes, and what they would do |
-//! | `search`, `hints`, `timeline`, `states`, `bits`, `budget` | looking for an order |
-//! | `explain` | the smallest part of a history that has none |
-//! | `html` | drawing that |
-//! | `read`, `write` | histories in files |
+//! | `model` | the sequential models of a key-value store and a register |
+//! | `run`, `groups` | commands on lists, sets, sorted sets and hashes, and their model |
+//! | `search`, `hints`, `timeline`, `states`, `bits`, `budget` | the search for a valid order |
+//! | `explain` | shrinking an illegal history to a minimal contradiction |
+//! | `html` | visualizing that contradiction |
+//! | `read`, `write` | history files |
 //! | `conformance` | directories of histories with known verdicts |
-//! | `appends` | a cheap oracle for keys to which distinguishable tokens are appended |
-//! | `demand` | for tests |
+//! | `appends` | a fast check for keys to which unique tokens are appended |
+//! | `assertion` | an assertion for tests |
 //!
-//! Left out: the order of one client's operations where they overlap (pipelining). A command on several keys that is not
-//! atomic is recorded as one operation for each key.
+//! The checker does not check the order of one client's overlapping (pipelined) operations. A multi-key command that is
+//! not atomic is recorded as one operation for each key.
 
 mod appends;
 mod bits;
@@ -72,9 +74,9 @@ use search::{Found, search};
 pub enum Verdict {
     /// There is an order that explains every answer.
     Linearizable,
-    /// There is none.
+    /// No order explains every answer.
     NotLinearizable(Box<Explanation>),
-    /// The budget was used up before either was certain: why.
+    /// The budget ran out before the checker could decide, for this reason.
     Unknown(String),
 }
 
@@ -88,7 +90,7 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// Judges a history of keys with values, and of groups of keys.
+/// Checks a history of keys with values, and of groups of keys.
 #[must_use]
 pub fn check_kv(history: &History, budget: &Budget) -> Verdict {
     let kv = Kv {
@@ -104,23 +106,23 @@ pub fn check_kv(history: &History, budget: &Budget) -> Verdict {
     })
 }
 
-/// Judges a history of one integer register, or of several (each key is one).
+/// Checks a history of integer registers, one for each key.
 #[must_use]
 pub fn check_register(history: &History, budget: &Budget) -> Verdict {
     check(&Register, history, budget)
 }
 
-/// Illegal keys of which the smallest explanation is looked for.
+/// The number of illegal keys that are explained. The smallest explanation is reported.
 const EXPLAINED_KEYS_MAX: usize = 4;
 
-/// Judges a history by any model of one key. When there is no order, explaining it may cost as much again.
+/// Checks a history against any model of one key. Explaining an illegal history may take the budget a second time.
 #[must_use]
 pub fn check<M: Model>(model: &M, history: &History, budget: &Budget) -> Verdict {
     check_by_key(history, budget, |_| model)
 }
 
-/// Judges the operations of one key. An explanation only says how far an order goes, which takes one more search. The
-/// smallest contradiction takes thousands.
+/// Checks the operations of one key. The explanation only has the longest valid order, which takes one more search.
+/// Shrinking to a minimal contradiction would take thousands.
 #[must_use]
 pub fn check_unshrunk<M: Model>(model: &M, operations: &[Operation], budget: &Budget) -> Verdict {
     let references: Vec<&Operation> = operations.iter().collect();
@@ -133,7 +135,7 @@ pub fn check_unshrunk<M: Model>(model: &M, operations: &[Operation], budget: &Bu
     }
 }
 
-/// A model, whatever its states are.
+/// An object-safe wrapper for a [`Model`], which hides its state type.
 trait Judge {
     fn search(&self, operations: &[&Operation], limits: Limits) -> Found;
     fn explain(&self, operations: &[&Operation], limits: Limits, unit: Unit) -> Explanation;

@@ -1,8 +1,8 @@
-//! What a correct object would do: the sequential models that a history is held against.
+//! The sequential specifications that a history is checked against.
 //!
-//! A model is a relation: from one state, an operation with its answer may lead to several states (a value with
-//! a deadline may have vanished), to one, or to none, and then the answer cannot have been given there. The
-//! search follows all of them at once.
+//! Models are nondeterministic. From one state, an operation with its answer may lead to several states (a value with a
+//! deadline may have expired), to one, or to none, if the answer is impossible there. The search follows all of them at
+//! once.
 
 use std::fmt::Debug;
 use std::hash::Hash;
@@ -17,20 +17,19 @@ pub trait Model {
     /// What a key holds.
     type State: Clone + Ord + Hash + Debug;
 
-    /// What it holds at the beginning.
+    /// The initial state.
     fn initial(&self) -> Self::State;
 
-    /// Adds every state that the operation may leave behind when it takes effect on `state` and gives the answer
-    /// that it gave, or any answer where that is not known; and every state that those may turn into by
-    /// themselves. Adds none if this cannot be.
+    /// Adds to `next` every state that the operation can lead to from `state`, given its answer (any answer, if that is
+    /// unknown), including the states that expiry can then lead to. Adds nothing if the answer is impossible.
     fn step(&self, state: &Self::State, operation: &Operation, next: &mut Vec<Self::State>);
 
-    /// Whether the operation, with its answer, leaves every state as it is or is impossible on it. (A state that
-    /// may turn into another by itself counts as unchanged.)
+    /// Whether the operation, given its answer, leaves every state on which it is possible unchanged. Expiry does not
+    /// count as a change.
     fn only_reads(&self, operation: &Operation) -> bool;
 
-    /// An operation whose answer the states before it must lead to: as long as it has not taken effect, a state
-    /// for which [`leads_to`](Model::leads_to) is false is a dead end. A hint: none is always right.
+    /// An optional hint for pruning: the index of a goal operation. Until the goal is linearized, a state for which
+    /// [`leads_to`](Model::leads_to) is false is a dead end. `None` is always correct.
     fn goal(&self, _operations: &[&Operation]) -> Option<usize> {
         None
     }
@@ -40,16 +39,16 @@ pub trait Model {
         true
     }
 
-    /// Of each operation: until when its effect was seen, if that can be told. What was seen longer is tried later.
-    /// A hint: nothing is always right.
+    /// An optional hint for ordering: for each operation, the last time at which its effect was seen. Operations that
+    /// were seen longer are tried later. All `None` is always correct.
     fn last_shown(&self, operations: &[&Operation]) -> Vec<Option<u64>> {
         vec![None; operations.len()]
     }
 
-    /// Bytes that a state takes.
+    /// The size of a state in bytes, for the memory budget.
     fn size(&self, state: &Self::State) -> usize;
 
-    /// A state for people.
+    /// Formats a state for explanations.
     fn show(&self, state: &Self::State) -> String;
 }
 
@@ -63,9 +62,9 @@ pub struct Kv {
 /// What a key holds.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct KvState {
-    /// None: absent.
+    /// `None` if the key is absent.
     pub value: Option<Bytes>,
-    /// The value has a deadline: it may vanish at any moment.
+    /// Whether the value has a deadline, so that it may expire at any moment.
     pub mortal: bool,
 }
 
@@ -115,8 +114,7 @@ impl Model for Kv {
         }
     }
 
-    /// A key to which clients only append passes, up to the longest value that was read, through the beginnings
-    /// of that value alone.
+    /// If a key is only appended to, the goal is the longest read: every earlier state is a prefix of its value.
     fn goal(&self, operations: &[&Operation]) -> Option<usize> {
         let grows = |operation: &&Operation| {
             matches!(operation.command, Command::Append { .. }) || self.only_reads(operation)
@@ -162,15 +160,15 @@ impl Model for Kv {
 /// Whether a client can have been told `seen` when `real` was the answer.
 fn fits(seen: &Answer, real: &Answer) -> bool {
     match (seen, real) {
-        // "Done" tells that the command was not refused.
+        // `Done` only says that the command was not refused.
         (Answer::Done, real) => *real != Answer::Refused,
-        // Whether a compare-and-set was done, without why not.
+        // A boolean says whether a compare-and-set succeeded, but not why it failed.
         (Answer::Bool(done), Answer::Int(swapped)) => *done == (*swapped == 1),
         (seen, real) => seen == real,
     }
 }
 
-/// The command on a key, and its answer.
+/// Applies a command, and returns the new state and the answer.
 pub(super) fn apply(state: KvState, command: &Command) -> (KvState, Answer) {
     let KvState { value, mortal } = &state;
     let there = value.is_some();
@@ -258,7 +256,7 @@ pub(super) fn apply(state: KvState, command: &Command) -> (KvState, Answer) {
             };
             (after, answer)
         }
-        // Another model's.
+        // These commands belong to the `Group` model.
         Command::Run(_) => (state, Answer::Refused),
         Command::GetExpire { deadline } => {
             let answer = Answer::Value(value.clone());
@@ -276,7 +274,7 @@ fn range_end(offset: u64, length: usize) -> Option<usize> {
     (end <= VALUE_BYTES_MAX).then_some(end)
 }
 
-/// A decimal 64-bit integer in its one form: no plus, no leading zeros.
+/// Parses a decimal 64-bit integer in canonical form: no plus sign, no leading zeros.
 fn integer(text: &[u8]) -> Option<i64> {
     let text = std::str::from_utf8(text).ok()?;
     let number: i64 = text.parse().ok()?;
@@ -339,7 +337,7 @@ impl Model for Register {
     }
 }
 
-/// Why an operation is none of a register's; none if it is one.
+/// The reason why the register model does not support an operation, or `None` if it does.
 #[must_use]
 pub fn not_for_a_register(operation: &Operation) -> Option<String> {
     let values: Vec<&Bytes> = match &operation.command {

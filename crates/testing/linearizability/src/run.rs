@@ -6,12 +6,12 @@ use bytes::Bytes;
 
 use super::history::show_value;
 
-/// Commands that run one behind the other with nothing between them.
+/// Commands that run atomically, in order.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Run {
-    /// The database that they are sent to. Keys of other databases are other keys.
+    /// The selected database. The same name in another database is a different key.
     pub database: u8,
-    /// Each with its arguments; names are in lower case.
+    /// The commands with their arguments. Names are in lower case.
     pub commands: Vec<Vec<Bytes>>,
     /// Nothing runs unless each of these reads would get this reply: what the client has read between WATCH and EXEC.
     pub only_if: Vec<(Vec<Bytes>, Reply)>,
@@ -20,7 +20,7 @@ pub struct Run {
 /// The reply to a command, as in RESP2.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Reply {
-    /// Nothing.
+    /// The null reply.
     Nil,
     /// A number.
     Int(i64),
@@ -116,7 +116,7 @@ impl fmt::Display for Reply {
     }
 }
 
-/// Replies one behind the other.
+/// Formats replies with a separator.
 pub(super) fn show_replies(f: &mut fmt::Formatter<'_>, replies: &[Reply], between: &str) -> fmt::Result {
     for (at, reply) in replies.iter().enumerate() {
         write!(f, "{}{reply}", if at > 0 { between } else { "" })?;

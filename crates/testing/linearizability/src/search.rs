@@ -1,28 +1,28 @@
-//! The search for an order of one key's operations that a model allows.
+//! The search for a linearization: an order of one key's operations that respects real time and that the model allows.
 //!
-//! Sources: Wing and Gong, "Testing and verifying concurrent objects" (1993), whose search tries, at every point,
-//! each operation that was invoked before the first answer among the remaining ones; Lowe, "Testing for
-//! linearizability" (2017), which never explores the same set of operations with the same state twice; and Horn
-//! and Kroening, "Faster linearizability checking via P-compositionality" (2015), for doing it key by key.
+//! Sources: Wing and Gong, "Testing and verifying concurrent objects" (1993), whose backtracking search tries, at every
+//! point, each operation that was invoked before the first answer among the remaining ones; Lowe, "Testing for
+//! linearizability" (2017), which caches the visited pairs of linearized operations and state; and Horn and Kroening,
+//! "Faster linearizability checking via P-compositionality" (2015), for checking key by key.
 //!
-//! Operations of unknown outcome are what makes histories of a faulty system hard: each may take effect at any
-//! later moment or never, so n of them allow 2^n subsets. Five rules, each of which loses no order, keep that small:
+//! An operation is *known* if it has an answer, and *unknown* otherwise. Unknown operations make the histories of a
+//! faulty system hard: each may take effect at any later moment or never, so n of them allow 2^n subsets. Five pruning
+//! rules keep this small, and none of them loses a valid order:
 //!
-//! - what is known is tried before what is unknown, and reads that change nothing are taken at once;
-//! - an unknown operation that would make nothing new possible now is left for later;
-//! - one is left out if the next one, unknown as well, leads as far without it (it is overwritten);
-//! - of unknown operations with one effect the one that was invoked first is used first;
-//! - a point that failed fails as well with more of the unknown operations used up, and with fewer of the states
-//!   that are possible: of the points seen with the same known operations only the most promising are kept.
+//! - Known operations are tried before unknown ones, and reads that change nothing are taken at once.
+//! - An unknown operation that leads to no new state is postponed.
+//! - An unknown operation is skipped if the next one, also unknown, overwrites it.
+//! - Among unknown operations with the same effect, the one invoked first is used first.
+//! - A point that failed also fails with more unknown operations used up, or with fewer possible states, so the cache
+//!   only keeps the most promising points for each set of known operations.
 //!
-//! Which of several possible operations is tried first makes the difference between a walk and a labyrinth, and no
-//! rule for it is right for all histories. So the search is given up after some steps and begun anew with another
-//! preference: what began first, what was overwritten first as far as reads tell, what ended first, chance. Every
-//! second attempt may take twice as many steps as those before. Of a history that has an order some attempt soon
-//! finds one; that there is none is known once an attempt has tried everything. What chance draws is fixed, so a
-//! verdict is too.
+//! The running time depends heavily on which candidate is tried first, and no heuristic suits all histories. The search
+//! therefore restarts after a number of steps with another one: by invocation, by when reads last saw the effect, by
+//! answer, and then random. The step limit doubles with every second attempt. If a valid order exists, some attempt
+//! usually finds it soon. That none exists is known once an attempt has tried everything. The random orders have fixed
+//! seeds, so verdicts are deterministic.
 //!
-//! The depth of the search is on the heap, and its memory and its steps are bounded by a [`Budget`](super::Budget).
+//! The search keeps its stack on the heap, and a [`Budget`](super::Budget) limits its memory and steps.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -40,22 +40,23 @@ use super::timeline::Timeline;
 /// What the search found.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Found {
-    /// An order that the model allows: indices of operations, those of unknown outcome that are needed included.
+    /// A valid order, as indexes of operations. It includes the unknown operations that it needs.
     Order(Vec<usize>),
-    /// There is none.
+    /// There is no valid order.
     Nothing,
-    /// The budget was used up: why.
+    /// The budget ran out, for this reason.
     Gave(String),
 }
 
-/// The longest order that the model allows, found while there was none of all.
+/// The longest valid partial order found so far, for explanations.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Longest {
     known: usize,
     pub(super) order: Vec<usize>,
 }
 
-/// Looks for an order of the operations of one key. With `longest`, what came closest is kept there.
+/// Searches for a valid order of one key's operations, and also returns the steps used. Keeps the longest partial order
+/// in `longest`, if given.
 pub(super) fn search<M: Model>(
     model: &M,
     operations: &[&Operation],
@@ -76,9 +77,9 @@ pub(super) fn search<M: Model>(
     }
 }
 
-/// Steps of the first attempt.
+/// The base step limit of the first attempt.
 const FIRST_ATTEMPT: u64 = 50_000;
-/// And for each operation.
+/// The additional steps of the first attempt for each operation.
 const FIRST_ATTEMPT_EACH: u64 = 64;
 
 /// An operation of the search.
@@ -86,10 +87,10 @@ struct Item {
     /// In the caller's slice.
     at: usize,
     invoked: u64,
-    /// None: unknown.
+    /// `None` if the outcome is unknown.
     ended: Option<u64>,
     only_reads: bool,
-    /// The unknown operation with the same effect that was invoked before, as a position among the unknown ones.
+    /// The position of the previous unknown operation with the same effect.
     twin: Option<usize>,
 }
 
@@ -101,11 +102,11 @@ enum Choice {
     Unknown(usize),
 }
 
-/// A choice that was made.
+/// A choice on the search's stack.
 struct Frame {
     choice: Choice,
     state_before: u32,
-    /// Nothing else needs to be tried in its place.
+    /// Whether backtracking can skip the alternatives to this choice.
     forced: bool,
 }
 
@@ -117,37 +118,38 @@ type Antichain = Vec<Box<[u64]>>;
 struct Search<'a, M: Model> {
     model: &'a M,
     operations: &'a [&'a Operation],
-    /// By invocation.
+    /// The operations with an answer, sorted by invocation.
     known: Vec<Item>,
-    /// By invocation.
+    /// The operations with an unknown outcome, sorted by invocation.
     unknown: Vec<Item>,
     goal: Option<(usize, &'a Operation)>,
     timeline: Timeline,
     states: States<M>,
     steps_to: HashMap<(u32, u32), Option<u32>, Fast>,
-    /// By known operations done and state: the minimal sets of unknown ones used.
+    /// The cache of visited points. Maps the linearized known operations and the state to the minimal sets of unknown
+    /// operations used.
     seen: HashMap<Box<[u64]>, Antichain, Fast>,
-    /// By known operations done: points at which several states are possible, with the unknown ones used.
+    /// The visited points with several possible states, by their linearized known operations.
     wide: HashMap<Box<[u64]>, Vec<WidePoint>, Fast>,
     known_done: Bits,
     unknown_done: Bits,
     known_count: usize,
     state: u32,
     frames: Vec<Frame>,
-    /// By known operation: what is tried first.
+    /// For each known operation, its priority in this attempt. Lower ranks are tried first.
     ranks: Vec<u32>,
-    /// Positions of unknown operations in the order in which they are tried, and the place of each in it.
+    /// The unknown operations in the order in which they are tried. `unknown_ranks` is the inverse.
     unknown_order: Vec<u32>,
     unknown_ranks: Vec<u32>,
-    /// Known operations that could be next, with their ranks before them.
+    /// A reused buffer for the candidates, as pairs of rank and known operation.
     window: Vec<(u32, u32)>,
     limits: Limits,
     steps: u64,
-    /// Steps at which the attempt ends.
+    /// The value of `steps` at which this attempt ends.
     attempt_until: u64,
     turns: u64,
     bytes: usize,
-    /// Of those, what is forgotten between attempts.
+    /// The part of `bytes` that is freed at a restart.
     attempt_bytes: usize,
 }
 
@@ -214,7 +216,7 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    /// Goes back to the beginning, with another preference.
+    /// Restarts the search with the heuristic of `attempt`, for `allowance` more steps.
     fn begin(&mut self, attempt: u64, allowance: u64) {
         while let Some(frame) = self.frames.pop() {
             self.undo(&frame);
@@ -231,13 +233,13 @@ impl<'a, M: Model> Search<'a, M> {
                 let shown = self.model.last_shown(self.operations);
                 let until = |item: &Item| shown[item.at].max(Some(item.invoked));
                 order.sort_by_key(|at| until(&self.known[*at as usize]));
-                // First those that took effect for certain.
+                // First try the operations whose effect some read saw.
                 let is_dark = |at: &u32| shown[self.unknown[*at as usize].at].is_none();
                 self.unknown_order.sort_by_key(is_dark);
             }
             2 => order.sort_by_key(|at| self.known[*at as usize].ended),
             _ => {
-                // Near to the order of invocation, more or less.
+                // A random perturbation of the invocation order.
                 let reach = 2 << (attempt % 6);
                 order.sort_by_key(|at| u64::from(*at) + mix(attempt, u64::from(*at)) % reach);
                 self.unknown_order.sort_by_key(|at| mix(!attempt, u64::from(*at)));
@@ -251,7 +253,7 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    /// None: the attempt has used up its steps.
+    /// Runs one attempt. `None` if it reaches its step limit.
     fn run(&mut self, longest: &mut Option<&mut Longest>) -> Option<Found> {
         let mut after: Option<Choice> = None;
         loop {
@@ -310,7 +312,7 @@ impl<'a, M: Model> Search<'a, M> {
             ));
         }
         let (until, time) = self.limits.until?;
-        // A look at the clock costs more than a step.
+        // Reading the clock costs more than a step.
         let late = self.turns.is_multiple_of(256) && Instant::now() > until;
         late.then(|| format!("no verdict within {} s", time.as_secs_f64()))
     }
@@ -323,7 +325,7 @@ impl<'a, M: Model> Search<'a, M> {
         self.frames.iter().map(place).collect()
     }
 
-    /// A read that could be next and changes nothing: whatever comes can as well come after it.
+    /// Finds a candidate that changes no state. Taking it first loses no valid order.
     fn harmless_read(&mut self) -> Option<Choice> {
         let mut next = self.timeline.candidate(None);
         while let Some(known) = next {
@@ -335,7 +337,7 @@ impl<'a, M: Model> Search<'a, M> {
         None
     }
 
-    /// The next choice behind `after` that leads to a point not seen yet, with its state.
+    /// The next choice after `after` that leads to an unvisited point, with its state.
     fn choose(&mut self, after: Option<Choice>) -> Option<(Choice, u32)> {
         let (behind, from) = match after {
             None => (None, 0),
@@ -356,7 +358,7 @@ impl<'a, M: Model> Search<'a, M> {
         chosen.or_else(|| self.choose_unknown(from))
     }
 
-    /// The known operations that could be next and have a rank above `behind`, by rank.
+    /// Collects the known candidates with a rank above `behind`, sorted by rank.
     fn fill(&self, window: &mut Vec<(u32, u32)>, behind: Option<u32>) {
         window.clear();
         let mut next = self.timeline.candidate(None);
@@ -370,7 +372,7 @@ impl<'a, M: Model> Search<'a, M> {
         window.sort_unstable();
     }
 
-    /// The same among the unknown operations, from this rank on.
+    /// Like `choose`, among the unknown operations from rank `from` on.
     fn choose_unknown(&mut self, from: usize) -> Option<(Choice, u32)> {
         if from >= self.unknown_order.len() {
             return None;
@@ -412,7 +414,7 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    /// Where an operation leads from the present state.
+    /// The set of states that an operation leads to from the current one.
     fn step(&mut self, at: usize) -> Option<u32> {
         self.step_from(self.state, at)
     }
@@ -445,12 +447,12 @@ impl<'a, M: Model> Search<'a, M> {
         !waits || self.states.leads_to_goal(state)
     }
 
-    /// Whether this point promises more than those that were tried before; from now on it was.
+    /// Whether no visited point subsumes this one. Records it as visited.
     fn is_new(&mut self, state: u32) -> bool {
         self.steps += 1;
         let mut key = self.known_done.compact();
         let used = self.unknown_done.trimmed();
-        // Points with several possible states, which may include this one's.
+        // A visited point with several possible states may include this point's states.
         if let Some(points) = self.wide.get(key.as_slice()) {
             self.steps += points.len() as u64 / 8;
             let mut points = points.iter();
@@ -473,7 +475,7 @@ impl<'a, M: Model> Search<'a, M> {
         }
         sets.retain(|set| !is_subset(used, set));
         sets.push(used.into());
-        // Each set that was compared is work as well.
+        // Comparing sets counts as work too.
         self.steps += sets.len() as u64 / 8;
         if let Some(known) = known {
             cost += 96 + (known.len() + used.len()) * 8;

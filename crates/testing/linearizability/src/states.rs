@@ -1,5 +1,5 @@
-//! The states that the search meets. What is possible at a point of the search is a set of states; states and
-//! sets are kept once, each with a number.
+//! Interns the states that the search meets. Models are nondeterministic, so each point of the search has a set of
+//! possible states. Every state and every set is stored once, and referred to by number.
 
 use std::collections::HashMap;
 
@@ -16,7 +16,7 @@ pub(super) struct States<M: Model> {
 }
 
 struct StateSet {
-    /// Ascending.
+    /// The numbers of the states, sorted.
     elements: Box<[u32]>,
     leads_to_goal: bool,
 }
@@ -38,7 +38,7 @@ impl<M: Model> States<M> {
         elements.map(|number| &self.states[*number as usize])
     }
 
-    /// Whether what is possible in the small set is possible in the large one.
+    /// Whether `small` is a subset of `large`.
     pub(super) fn includes(&self, large: u32, small: u32) -> bool {
         if large == small {
             return true;
@@ -58,7 +58,7 @@ impl<M: Model> States<M> {
         self.sets[set as usize].leads_to_goal
     }
 
-    /// The set's number, and the bytes that it takes if it is new.
+    /// Interns a set. Returns its number and the bytes newly allocated.
     pub(super) fn intern(
         &mut self,
         states: Vec<M::State>,

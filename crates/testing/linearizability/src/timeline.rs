@@ -1,5 +1,6 @@
-//! The calls and returns of known operations that are still to come, by time: a list from which an operation's
-//! two ends are taken out when it takes effect, and put back in constant time.
+//! The calls and returns of the known operations that are not linearized yet, in time order. It is a doubly linked
+//! list, so that the search can remove an operation's two events, and restore them when it backtracks, in constant
+//! time.
 
 /// A call or a return.
 #[derive(Clone, Copy)]
@@ -13,17 +14,17 @@ struct Node {
 /// The list's head; it is neither call nor return.
 const HEAD: u32 = 0;
 
-/// The list. Operations are numbers from 0.
+/// The list of events. Operations are numbered from 0.
 pub(super) struct Timeline {
-    /// A ring behind [`HEAD`].
+    /// A circular list that starts at [`HEAD`].
     nodes: Vec<Node>,
-    /// Of each operation: the nodes of its call and its return.
+    /// For each operation, the nodes of its call and its return.
     ends: Vec<(u32, u32)>,
 }
 
 impl Timeline {
-    /// Of each operation: when it was invoked and when it ended. At one moment calls come first: operations that
-    /// touch overlap, and either may have been first.
+    /// Takes each operation's invocation and end time. At equal times calls come before returns, so operations that
+    /// touch count as concurrent.
     pub(super) fn new(operations: &[(u64, u64)]) -> Self {
         let mut events = Vec::with_capacity(operations.len() * 2);
         for (operation, (invoked, ended)) in (0..).zip(operations) {
@@ -52,7 +53,8 @@ impl Timeline {
         Self { nodes, ends }
     }
 
-    /// The first operation that could be next, or the one behind `operation`, as long as no return comes before.
+    /// The first candidate, or the one after `behind`. Candidates are the operations that are called before the first
+    /// remaining return.
     pub(super) fn candidate(&self, behind: Option<usize>) -> Option<usize> {
         let from = behind.map_or(HEAD, |operation| self.ends[operation].0);
         let node = self.nodes[self.nodes[from as usize].next as usize];

@@ -1,4 +1,4 @@
-//! A history into a file, in Quorate's own format: `docs/formats-history.md`.
+//! Writes a history in Quorate's own file format, which `docs/formats-history.md` describes.
 
 use std::io::{self, Write};
 
@@ -8,16 +8,16 @@ use serde_json::{Map, Value, json};
 use super::history::{Answer, Command, Condition, Deadline, History, ModelKind, Operation, Outcome, Unit};
 use super::run::Reply;
 
-/// What the head calls the format.
+/// The format's name in the header.
 pub(super) const FORMAT: &str = "quorate-history";
 /// The version that is written and read.
 pub(super) const VERSION: u64 = 1;
 
-/// Writes a history: a head, a line for each operation, and the line that counts them.
+/// Writes a history: a header, a line for each operation, and a last line with their count.
 ///
 /// # Errors
 ///
-/// Those of `out`.
+/// When writing to `out` fails.
 pub fn write_history(history: &History, model: ModelKind, out: &mut impl Write) -> io::Result<()> {
     let unit = match history.unit() {
         Unit::Nanoseconds => "ns",

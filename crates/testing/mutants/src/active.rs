@@ -1,17 +1,17 @@
-//! Which mutant is active. In the copy of the sources this is a module of `quorate-raft`, which all that can have mutants
-//! depend on.
+//! The switch that activates one mutant per thread. In the mutated copy of the sources, this file becomes a module of
+//! `quorate-raft`, on which every crate with mutants depends.
 
 extern crate std;
 
 use core::cell::Cell;
 
 std::thread_local! {
-    /// The active mutant, and how often its place was reached.
+    /// The active mutant's name, and how often its code was reached.
     static ACTIVE: Cell<(&'static str, u64)> = const { Cell::new(("", 0)) };
 }
 
-/// Activates a mutant on this thread, instead of the one before; an empty name is none. Returns how often the place of
-/// the one before was reached.
+/// Activates a mutant on this thread, or none if `name` is empty. Returns how often the previous mutant's code was
+/// reached.
 pub fn activate(name: &'static str) -> u64 {
     ACTIVE.replace((name, 0)).1
 }

@@ -1,4 +1,5 @@
-//! A copy of the sources in which every mutant can be switched on.
+//! Writes a copy of the sources in which every mutant can be switched on at run time (mutant schemata). Each mutated
+//! expression becomes `if is_active(name) { replacement } else { original }`, so one build serves all mutants.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -8,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use crate::table::{Mutant, places};
 
-/// The folder of the crates in the copy. It is not `crates`, as there cargo would take them for the original ones, which
-/// share the target directory.
+/// The folder of the crates in the copy. Under the name `crates`, cargo would confuse them with the originals in the
+/// shared target directory.
 const FOLDER: &str = "mutated";
 
 /// Writes the copy of the sources at `root`. Files that are there already and need no change stay untouched, so that only
@@ -28,7 +29,7 @@ pub fn write(root: &Path, copy: &Path) -> Result<(), String> {
             content = switchable(&String::from_utf8_lossy(&content), mutants)?.into_bytes();
         }
         match name.to_str() {
-            // The switch is in it, so all that can have mutants depends on it.
+            // The switch lives in `quorate-raft`, and the next arm makes the other crates depend on that.
             Some("raft/src/lib.rs") => {
                 content.extend(b"\npub mod mutants;\nextern crate self as quorate_raft;\n")
             }
@@ -50,7 +51,7 @@ pub fn write(root: &Path, copy: &Path) -> Result<(), String> {
     let switch = copy.join(FOLDER).join("raft/src/mutants.rs");
     update(&switch, include_bytes!("active.rs"))?;
     wanted.insert(switch);
-    // What is gone from the sources: a test or a crate that is left over would be built.
+    // Remove files that were deleted from the sources, or cargo would still build them.
     for old in files(&copy.join(FOLDER))? {
         if !wanted.contains(&old) {
             fs::remove_file(&old).map_err(at(&old))?;
@@ -64,7 +65,7 @@ pub fn write(root: &Path, copy: &Path) -> Result<(), String> {
             "[workspace.lints.rust]\nunused_parens = \"allow\"",
         );
     update(&copy.join("Cargo.toml"), manifest.as_bytes())?;
-    // The suite of sessions is built with code that includes this page.
+    // Code that the suite `sessions` needs includes this page.
     update(
         &copy.join("docs/internals/testing.md"),
         read("docs/internals/testing.md")?.as_bytes(),
@@ -110,10 +111,10 @@ pub fn by_file() -> BTreeMap<&'static str, Vec<Mutant>> {
     by_file
 }
 
-/// The text of a file in which its mutants can be switched on.
+/// Rewrites a file's text so that its mutants can be switched on.
 ///
 /// # Errors
-/// The original text of a mutant does not occur exactly once, or two of them replace the same.
+/// A mutant's original text does not occur exactly once, or two mutants overlap.
 pub fn switchable(text: &str, mutants: &[Mutant]) -> Result<String, String> {
     let code = significant(text);
     let mut places = Vec::new();
@@ -150,7 +151,7 @@ pub fn switchable(text: &str, mutants: &[Mutant]) -> Result<String, String> {
     Ok(result)
 }
 
-/// What counts of a text, with its positions: all but white space and comments.
+/// The bytes of a text with their positions, without white space and comments.
 fn significant(text: &str) -> Vec<(usize, u8)> {
     let mut found = Vec::new();
     let mut start = 0;
@@ -167,7 +168,7 @@ fn significant(text: &str) -> Vec<(usize, u8)> {
     found
 }
 
-/// Where the marked part of `original` stands.
+/// Finds `original` in the code, and returns the range of its part between backquotes.
 fn find(code: &[(usize, u8)], original: &str) -> Result<Range<usize>, String> {
     let parts: Vec<&str> = original.split('`').collect();
     let [before, marked, after] = parts[..] else {

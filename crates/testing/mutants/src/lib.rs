@@ -1,8 +1,8 @@
-//! Deliberate bugs, which the tests must catch: tests that cannot fail prove nothing.
+//! Mutation testing: deliberate bugs that the tests must catch, to show that the tests can fail.
 //!
-//! The production code holds none of them. The [`table`] says for each which text of which file it replaces; [`copy`]
-//! writes a copy of the sources in which all can be switched on; `examples/search` is built there and runs the suites.
-//! `docs/internals/mutants.md` says how to run and add them.
+//! The production code contains no mutants. The [`table`] lists the text that each one replaces. [`copy`] writes a copy
+//! of the sources in which any of them can be switched on, and `examples/search` is built there to run the test suites.
+//! `docs/internals/mutants.md` explains how to run and add mutants.
 
 pub mod copy;
 pub mod options;

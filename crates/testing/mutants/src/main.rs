@@ -45,7 +45,7 @@ fn search(words: &[String], only_check: bool) -> Result<ExitCode, String> {
         .args(["--package=quorate-mutants", "--features=copy", "--example=search"])
         .arg("--manifest-path")
         .arg(sources.join("Cargo.toml"))
-        // The libraries that are built there already serve the copy as well.
+        // Sharing the target directory lets the copy reuse the dependencies that are already built.
         .arg("--target-dir")
         .arg(target);
     if !only_check {

@@ -1,4 +1,4 @@
-//! What the command is asked for.
+//! The command line options of the mutation tester.
 
 use crate::table::{Mutant, mutants};
 
@@ -23,19 +23,19 @@ OPTIONS
 /// See [`HELP`].
 #[derive(Debug)]
 pub struct Options {
-    /// Those that are to be run.
+    /// The mutants to run.
     pub mutants: Vec<Mutant>,
-    /// After how many seeds the search is given up, if not after the suite's own number.
+    /// The number of seeds to try for each mutant. `None` for the suite's default.
     pub seeds: Option<u64>,
     /// The first seed.
     pub start: u64,
-    /// Mutants that run at the same time.
+    /// The number of mutants that run in parallel.
     pub threads: usize,
-    /// Where to look, if not in the listed suite.
+    /// A suite to use instead of the one that the table lists.
     pub suite: Option<String>,
-    /// Short seeds of the simulator.
+    /// Use the simulator's short runs.
     pub short: bool,
-    /// Say what the property saw.
+    /// Print the seed and the violation's details.
     pub verbose: bool,
     /// Run without mutants.
     pub control: bool,
@@ -46,10 +46,10 @@ pub struct Options {
 }
 
 impl Options {
-    /// Reads the command's arguments; none if help is asked for.
+    /// Parses the arguments. Returns `None` if they ask for help.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// An unknown option or mutant, or a missing or invalid value.
     pub fn parse(words: impl IntoIterator<Item = String>) -> Result<Option<Self>, String> {
         let mut options = Self {
             mutants: mutants(),

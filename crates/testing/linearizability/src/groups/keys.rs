@@ -1,4 +1,4 @@
-//! What the keys of a group hold, and what commands do to them.
+//! The state of a key group, and a reference implementation of Redis commands on it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -8,12 +8,12 @@ use bytes::Bytes;
 use crate::history::show_value;
 use crate::run::{Reply, split};
 
-/// The commands, for people.
+/// The supported commands, for error messages.
 pub(super) const KNOWN: &str = "copy FROM TO replace, del, flushall, flushdb, get, hdel, hgetall, hlen, hset, incr, llen, \
     lpop KEY, lrange KEY 0 -1, move, persist, pexpire, rename, rpoplpush, rpush, sadd, scard, set KEY NUMBER, smembers, srem, \
     swapdb, zadd, zcard, zpopmin KEY, zrange KEY 0 -1 withscores, zrem";
 
-/// What a key holds. A collection has an element, or there is no such key.
+/// A key's value. As in Redis, a collection is never empty.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Value {
     /// A number.
@@ -28,12 +28,12 @@ pub enum Value {
     Hash(BTreeMap<Bytes, Bytes>),
 }
 
-/// What a key holds, and for how long.
+/// A key's value, and whether it can expire.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Held {
-    /// What.
+    /// The value.
     pub value: Value,
-    /// It has a deadline: it may vanish at any moment.
+    /// Whether the key has a deadline, so that it may expire at any moment.
     pub mortal: bool,
 }
 
@@ -84,7 +84,8 @@ type SortedSet = BTreeMap<Bytes, i64>;
 type Hash = BTreeMap<Bytes, Bytes>;
 
 impl GroupState {
-    /// Runs a command, which has changed nothing if it is refused. None: it is unknown.
+    /// Runs a command and returns its reply. A command that fails changes nothing. `None` if the command is not
+    /// supported.
     pub(super) fn run(&mut self, database: u8, command: &[Bytes]) -> Option<Reply> {
         let (name, arguments) = split(command)?;
         let Some((key, rest)) = arguments.split_first() else {
@@ -230,7 +231,8 @@ impl GroupState {
         })
     }
 
-    /// Pushes before it pops, so that a list that is turned round never ends, and keeps its deadline.
+    /// RPOPLPUSH. It pushes before it pops, so that rotating a one-element list does not delete the key and its
+    /// deadline.
     fn move_last(&mut self, from: Place, to: Place) -> Reply {
         let last = |list: &mut List| list.back().cloned().map_or(Reply::Nil, Reply::Text);
         let element = match self.change(from.clone(), last) {
@@ -297,7 +299,7 @@ impl GroupState {
         }
     }
 
-    /// Adds this state and all that it may turn into by itself.
+    /// Adds this state to `next`, with every combination of expired keys.
     pub(super) fn vanish(self, next: &mut Vec<Self>) {
         let mortal: Vec<Place> = self
             .0
@@ -316,7 +318,7 @@ impl GroupState {
         }
     }
 
-    /// Bytes that it takes, about.
+    /// The approximate size in bytes.
     pub(super) fn size(&self) -> usize {
         const ELEMENT: usize = 64;
         let elements = |held: &Held| match &held.value {

@@ -1,7 +1,7 @@
-//! Keys that change together: lists, sets, sorted sets, hashes and numbers, commands on them, and transactions.
+//! The model for a group of keys with Redis's lists, sets, sorted sets, hashes, numbers and transactions.
 //!
-//! What is judged as one is a group of keys, since a transaction changes several at a moment. All operations on a group are
-//! [`Command::Run`].
+//! A transaction changes several keys at once, so the whole group is checked as one object. All operations on a group
+//! are [`Command::Run`].
 
 mod keys;
 
@@ -27,7 +27,7 @@ impl Model for Group {
             return;
         };
         let seen = match operation.answer() {
-            // It need not say which change it met: a key may hold again what it held.
+            // An abort is always allowed, because a watched key may have been changed and changed back.
             Some(Answer::Refused) if !run.only_if.is_empty() => return next.push(state.clone()),
             Some(Answer::Replies(replies)) if replies.len() == run.commands.len() => Some(replies),
             Some(Answer::Done) | None => None,
@@ -94,7 +94,7 @@ fn fits(command: &[bytes::Bytes], seen: &Reply, real: &Reply) -> bool {
     }
 }
 
-/// Why commands are none that the model knows; none if it knows them.
+/// The reason why the model does not support these commands, or `None` if it does.
 pub(super) fn not_for_a_group(run: &Run) -> Option<String> {
     let reads = run.only_if.iter().map(|(command, _)| command);
     let unknown = |command: &&Vec<bytes::Bytes>| GroupState::default().run(0, command).is_none();

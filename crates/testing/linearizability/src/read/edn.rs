@@ -73,7 +73,7 @@ struct Event {
     kind: String,
     f: String,
     key: String,
-    /// None: `nil`.
+    /// `None` for `nil`.
     value: Option<String>,
 }
 

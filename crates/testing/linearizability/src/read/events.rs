@@ -1,5 +1,5 @@
-//! Pairs the invocations of processes with their ends, in formats that have a line for each. Every line is a
-//! later moment than the one before.
+//! Builds a history from formats that have separate lines for an operation's invocation and its end. Line numbers serve
+//! as times.
 
 use std::collections::BTreeMap;
 
@@ -15,10 +15,10 @@ pub(super) enum End {
     Unknown,
 }
 
-/// Histories being put together.
+/// A history under construction.
 pub(super) struct Events {
     pub(super) history: History,
-    /// By process: what is under way, and what it is called in the file.
+    /// For each process, its operation in flight and that operation's name in the file.
     under_way: BTreeMap<u64, (OperationId, String)>,
 }
 

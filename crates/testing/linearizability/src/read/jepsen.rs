@@ -47,7 +47,7 @@ impl Reader for JepsenReader {
             (":ok", ":read") => End::Done(Answer::Value(Some(integer(&value)?.into()))),
             (":ok", ":cas") => End::Done(Answer::Bool(true)),
             (":ok", _) => End::Done(Answer::Done),
-            // It was compared, and differed.
+            // The comparison ran and failed.
             (":fail", ":cas") if value != ":timed-out" => End::Done(Answer::Bool(false)),
             (":fail", _) => End::NotApplied,
             (":info", _) => End::Unknown,

@@ -1,6 +1,6 @@
-//! Quorate's own format, version 1: JSON lines, drawn in `docs/formats-history.md`. A head, a line for each
-//! operation in any order, and a last line that counts them: a history that is cut short lacks writes and would
-//! be judged wrongly.
+//! Reads Quorate's own format, version 1: JSON lines, as described in `docs/formats-history.md`. A file has a header, a
+//! line for each operation in any order, and a last line with their count. The count detects a truncated file, which
+//! would lack writes and get a wrong verdict.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::write::{FORMAT, VERSION};
 #[derive(Default)]
 pub(super) struct JsonReader {
     head: Option<(ModelKind, History)>,
-    /// By key: whether it is the name of a group.
+    /// For each key, whether it is the name of a group.
     groups: BTreeMap<Bytes, bool>,
     is_complete: bool,
 }
@@ -351,7 +351,7 @@ impl Fields {
         }
     }
 
-    /// What is left is a mistake, or of a later version.
+    /// Fails on a leftover field, which is a mistake or belongs to a later version.
     fn end(self: &mut Fields) -> Result<(), String> {
         match self.0.keys().next() {
             None => Ok(()),

@@ -1,4 +1,4 @@
-//! Histories from files. The format is told by the first line:
+//! Reads histories from files. The first line determines the format:
 //!
 //! | it begins with | format |
 //! | --- | --- |
@@ -26,14 +26,14 @@ const LINE_BYTES_MAX: u64 = 512 << 20;
 /// A history from a file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RecordedHistory {
-    /// What happened.
+    /// The operations.
     pub history: History,
-    /// What it is to be held against.
+    /// The model to check the history against.
     pub model: ModelKind,
 }
 
 impl RecordedHistory {
-    /// Holds it against another model than the one that its file names.
+    /// Replaces the model that the file names.
     ///
     /// # Errors
     ///
@@ -48,7 +48,7 @@ impl RecordedHistory {
         Ok(())
     }
 
-    /// Judges it.
+    /// Checks the history against its model.
     #[must_use]
     pub fn check(&self, budget: &Budget) -> Verdict {
         match self.model {
@@ -58,31 +58,31 @@ impl RecordedHistory {
     }
 }
 
-/// Why a file is no history.
+/// Why a history file could not be read.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum ReadError {
-    /// It cannot be read.
+    /// An I/O error.
     Io {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// A line is not what it must be.
+    /// A line is malformed.
     Malformed {
-        /// In which file.
+        /// The file.
         path: PathBuf,
-        /// Which, from 1.
+        /// The line number, from 1.
         line: u64,
         /// What is wrong, and what would be right.
         message: String,
     },
-    /// It is larger than the memory that may be used.
+    /// The file exceeds the memory limit.
     TooLarge {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// Bytes that it may have.
+        /// The limit in bytes.
         bytes_max: usize,
     },
 }
@@ -121,12 +121,12 @@ impl std::error::Error for ReadError {
     }
 }
 
-/// Takes a file's lines one by one.
+/// A parser for one format, which is fed line by line.
 trait Reader {
     /// A line that is not blank, with its number from 1.
     fn line(&mut self, number: u64, line: &str) -> Result<(), String>;
 
-    /// All lines were read.
+    /// Finishes the history after the last line.
     fn end(self: Box<Self>) -> Result<RecordedHistory, String>;
 }
 

@@ -1,4 +1,4 @@
-//! A checker that is too simple to be wrong: it tries every subset of the unknown operations in every order.
+//! A brute-force reference checker: it tries every subset of the unknown operations in every order.
 
 use crate::history::{Operation, Outcome};
 use crate::model::Model;

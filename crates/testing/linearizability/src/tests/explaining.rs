@@ -1,4 +1,4 @@
-//! What is said and drawn about an illegal history.
+//! Tests of the explanation and the visualization of a history that is not linearizable.
 
 use crate::history::{Answer, Command, History, Outcome, Unit};
 use crate::{Budget, Explanation, Part, Verdict, check_kv, check_register, html};
@@ -10,7 +10,7 @@ fn explained(verdict: &Verdict) -> &Explanation {
     }
 }
 
-/// A stale read among a thousand operations on five keys.
+/// A legal history of a thousand operations on five keys, to which the tests add a stale read.
 fn stale_read() -> History {
     let mut history = History::new(Unit::Microseconds);
     for n in 0..1000u64 {
@@ -69,7 +69,7 @@ fn verdict_text(explanation: &Explanation) -> String {
     text
 }
 
-/// Every core must contradict itself with all else forgotten, and no longer when any of it is forgotten.
+/// A core must be illegal with all other outcomes forgotten, and legal once any of its own is forgotten.
 #[test]
 fn a_core_is_illegal_and_minimal() {
     let mut history = stale_read();

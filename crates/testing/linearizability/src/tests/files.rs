@@ -1,4 +1,4 @@
-//! Files: what is written is read back, and what is wrong is named.
+//! Tests of the file formats: histories survive a round trip, and errors name the line and the problem.
 
 use std::path::Path;
 
@@ -102,7 +102,7 @@ fn what_is_written_is_read_back() {
     }
 }
 
-/// Version 1 as it is documented: files of today must stay readable.
+/// The documented example of version 1 must stay readable.
 #[test]
 fn the_documented_example_is_read() {
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/formats-history.md");

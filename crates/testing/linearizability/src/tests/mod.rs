@@ -1,4 +1,5 @@
-//! The checker judged: by histories with known verdicts, by a brute-force checker, by a simulated object.
+//! Tests of the checker: file formats, explanations, and random histories against a simulated object and a brute-force
+//! checker.
 
 mod brute;
 mod explaining;

@@ -13,7 +13,7 @@ use crate::search::{Found, search};
 use crate::{Verdict, check_kv, check_register};
 use quorate_random::Rng;
 
-/// The command on the object, whose value may just have vanished if it has a deadline.
+/// Applies a command to the simulated object, whose value may first expire if it has a deadline.
 fn answer(state: &KvState, operation: &Operation, rng: &mut Rng) -> (KvState, Answer) {
     let mut state = state.clone();
     if state.mortal && rng.one_in(4) {
@@ -66,7 +66,8 @@ struct Shape {
     unknown_one_in: u64,
 }
 
-/// What clients of an object see that takes one operation at a time, at a moment between call and return.
+/// Generates a linearizable history, by applying each operation to one object at a moment between its call and its
+/// return.
 fn legal(rng: &mut Rng, shape: &Shape) -> History {
     enum Stage {
         Idle,
@@ -80,7 +81,7 @@ fn legal(rng: &mut Rng, shape: &Shape) -> History {
     let mut begun = 0;
     for at in 1.. {
         if !lingering.is_empty() && rng.one_in(8) {
-            // Long after its client has given up.
+            // The operation takes effect long after its client has given up.
             let operation = lingering.swap_remove(rng.below(lingering.len() as u64) as usize);
             let state = states
                 .entry(operation.key.clone())
@@ -128,7 +129,7 @@ fn legal(rng: &mut Rng, shape: &Shape) -> History {
             }
         };
     }
-    // Those under way have an unknown outcome.
+    // Operations still in flight have an unknown outcome.
     for stage in clients {
         if let Stage::Called(operation) | Stage::Applied(operation, _) = stage {
             history.push(operation);
@@ -155,7 +156,7 @@ fn mutate(rng: &mut Rng, history: &History) -> History {
             }
             (2, Outcome::Done { at, .. }) => operation.outcome = Outcome::NotApplied { at: *at },
             (3, Outcome::Done { at, .. }) => {
-                // Shorter: the effect has less room.
+                // Shorten the interval in which the operation can take effect.
                 *at = operation.invoked + rng.below(*at - operation.invoked + 1);
             }
             _ => operation.command = command(rng, 15),
@@ -168,7 +169,7 @@ fn mutate(rng: &mut Rng, history: &History) -> History {
     mutated
 }
 
-/// An order that the search claims must be one: in time, complete, and allowed by the model.
+/// Asserts that an order found by the search respects real time, is complete, and is allowed by the model.
 fn assert_order<M: Model>(model: &M, operations: &[&Operation], order: &[usize]) {
     let mut states = vec![model.initial()];
     for (place, at) in order.iter().enumerate() {
@@ -240,7 +241,7 @@ fn small_histories_get_the_verdict_of_brute_force() {
         let operations: Vec<&Operation> = history.operations().iter().collect();
         let expected = brute::is_linearizable(&model, history.operations());
         let limits = Limits {
-            // So short that all preferences get their turn.
+            // Use attempts so short that every heuristic is tried.
             first_attempt: rng.one_in(2).then(|| 1 + rng.below(40)),
             ..Budget::default().start()
         };
@@ -371,8 +372,8 @@ fn a_budget_that_is_used_up_gives_no_verdict() {
     }
 }
 
-/// Histories on which a search that keeps its first preference gets lost for more than a million steps. It did so in
-/// simulations too: of 15 whole seeds one took two thirds of the processor time, for the history of one key.
+/// Without restarts, the search needs more than a million steps for each of these histories. Simulated runs produce
+/// such histories too.
 #[test]
 fn a_search_that_is_lost_begins_anew() {
     for seed in [3, 145, 184, 223, 344, 361, 438, 486, 535] {
