@@ -83,7 +83,7 @@ impl<M: Model> Shrinker<'_, M> {
         let limits = self.limits.with_steps(STEPS_OF_A_SEARCH);
         let (found, steps) = search(self.model, &operations, limits, None);
         self.steps += steps;
-        self.is_certain &= !matches!(found, Found::Gave(_));
+        self.is_certain &= !matches!(found, Found::GaveUp(_));
         found == Found::Nothing
     }
 

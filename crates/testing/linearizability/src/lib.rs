@@ -26,10 +26,10 @@
 //! not atomic is recorded as one operation for each key.
 
 mod appends;
+mod assertion;
 mod bits;
 mod budget;
 mod conformance;
-mod demand;
 mod explain;
 mod groups;
 mod hints;
@@ -51,9 +51,9 @@ use std::fmt;
 use bytes::Bytes;
 
 pub use appends::check_appends;
+pub use assertion::assert_linearizable;
 pub use budget::Budget;
 pub use conformance::{KnownHistory, known_histories};
-pub use demand::assert_linearizable;
 pub use explain::{Explanation, Part};
 pub use groups::{Group, GroupState, Held, Value};
 pub use history::{
@@ -131,17 +131,17 @@ pub fn check_unshrunk<M: Model>(model: &M, operations: &[Operation], budget: &Bu
         Found::Nothing => {
             Verdict::NotLinearizable(Box::new(explain::unshrunk(model, operations, budget.start())))
         }
-        Found::Gave(why) => Verdict::Unknown(why),
+        Found::GaveUp(why) => Verdict::Unknown(why),
     }
 }
 
 /// An object-safe wrapper for a [`Model`], which hides its state type.
-trait Judge {
+trait AnyModel {
     fn search(&self, operations: &[&Operation], limits: Limits) -> Found;
     fn explain(&self, operations: &[&Operation], limits: Limits, unit: Unit) -> Explanation;
 }
 
-impl<M: Model> Judge for M {
+impl<M: Model> AnyModel for M {
     fn search(&self, operations: &[&Operation], limits: Limits) -> Found {
         search(self, operations, limits, None).0
     }
@@ -154,7 +154,7 @@ impl<M: Model> Judge for M {
 fn check_by_key<'m>(
     history: &History,
     budget: &Budget,
-    model_of: impl Fn(&[&Operation]) -> &'m dyn Judge,
+    model_of: impl Fn(&[&Operation]) -> &'m dyn AnyModel,
 ) -> Verdict {
     let mut by_key: BTreeMap<&Bytes, Vec<&Operation>> = BTreeMap::new();
     for operation in history.operations() {
@@ -169,7 +169,7 @@ fn check_by_key<'m>(
         match model_of(operations).search(operations, limits) {
             Found::Order(_) => {}
             Found::Nothing => illegal.push(operations),
-            Found::Gave(why) => {
+            Found::GaveUp(why) => {
                 unknown.get_or_insert_with(|| {
                     let count = operations.len();
                     format!("key {} with {count} operations: {why}", show_value(key))

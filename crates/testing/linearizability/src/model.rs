@@ -65,14 +65,14 @@ pub struct KvState {
     /// `None` if the key is absent.
     pub value: Option<Bytes>,
     /// Whether the value has a deadline, so that it may expire at any moment.
-    pub mortal: bool,
+    pub can_expire: bool,
 }
 
 impl KvState {
     fn absent() -> Self {
         Self {
             value: None,
-            mortal: false,
+            can_expire: false,
         }
     }
 }
@@ -83,14 +83,14 @@ impl Model for Kv {
     fn initial(&self) -> KvState {
         KvState {
             value: self.absent_is_empty.then(Bytes::new),
-            mortal: false,
+            can_expire: false,
         }
     }
 
     fn step(&self, state: &KvState, operation: &Operation, next: &mut Vec<KvState>) {
         let (after, answer) = apply(state.clone(), &operation.command);
         if operation.answer().is_none_or(|seen| fits(seen, &answer)) {
-            if after.mortal {
+            if after.can_expire {
                 next.push(KvState::absent());
             }
             next.push(after);
@@ -151,7 +151,7 @@ impl Model for Kv {
     fn show(&self, state: &KvState) -> String {
         match &state.value {
             None => "nothing".into(),
-            Some(value) if state.mortal => format!("{} until its deadline", show_value(value)),
+            Some(value) if state.can_expire => format!("{} until its deadline", show_value(value)),
             Some(value) => show_value(value),
         }
     }
@@ -170,15 +170,15 @@ fn fits(seen: &Answer, real: &Answer) -> bool {
 
 /// Applies a command, and returns the new state and the answer.
 pub(super) fn apply(state: KvState, command: &Command) -> (KvState, Answer) {
-    let KvState { value, mortal } = &state;
+    let KvState { value, can_expire } = &state;
     let there = value.is_some();
     let with = |value: Vec<u8>| KvState {
         value: Some(value.into()),
-        mortal: *mortal,
+        can_expire: *can_expire,
     };
     let given = |deadline: &Deadline| match deadline {
         Deadline::Clear => false,
-        Deadline::Keep => *mortal,
+        Deadline::Keep => *can_expire,
         Deadline::Set => true,
     };
     match command {
@@ -209,7 +209,7 @@ pub(super) fn apply(state: KvState, command: &Command) -> (KvState, Answer) {
             }
             let after = KvState {
                 value: Some(new.clone()),
-                mortal: given(deadline),
+                can_expire: given(deadline),
             };
             (after, answer)
         }
@@ -243,15 +243,15 @@ pub(super) fn apply(state: KvState, command: &Command) -> (KvState, Answer) {
         Command::GetDelete => (KvState::absent(), Answer::Value(value.clone())),
         Command::Expire => {
             let after = KvState {
-                mortal: there,
+                can_expire: there,
                 ..state
             };
             (after, Answer::Bool(there))
         }
         Command::Persist => {
-            let answer = Answer::Bool(*mortal);
+            let answer = Answer::Bool(*can_expire);
             let after = KvState {
-                mortal: false,
+                can_expire: false,
                 ..state
             };
             (after, answer)
@@ -260,8 +260,8 @@ pub(super) fn apply(state: KvState, command: &Command) -> (KvState, Answer) {
         Command::Run(_) => (state, Answer::Refused),
         Command::GetExpire { deadline } => {
             let answer = Answer::Value(value.clone());
-            let mortal = there && given(deadline);
-            (KvState { mortal, ..state }, answer)
+            let can_expire = there && given(deadline);
+            (KvState { can_expire, ..state }, answer)
         }
     }
 }

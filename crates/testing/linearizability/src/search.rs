@@ -45,7 +45,7 @@ pub(super) enum Found {
     /// There is no valid order.
     Nothing,
     /// The budget ran out, for this reason.
-    Gave(String),
+    GaveUp(String),
 }
 
 /// The longest valid partial order found so far, for explanations.
@@ -84,7 +84,7 @@ const FIRST_ATTEMPT_EACH: u64 = 64;
 
 /// An operation of the search.
 struct Item {
-    /// In the caller's slice.
+    /// The index in the caller's slice.
     at: usize,
     invoked: u64,
     /// `None` if the outcome is unknown.
@@ -234,8 +234,8 @@ impl<'a, M: Model> Search<'a, M> {
                 let until = |item: &Item| shown[item.at].max(Some(item.invoked));
                 order.sort_by_key(|at| until(&self.known[*at as usize]));
                 // First try the operations whose effect some read saw.
-                let is_dark = |at: &u32| shown[self.unknown[*at as usize].at].is_none();
-                self.unknown_order.sort_by_key(is_dark);
+                let is_unseen = |at: &u32| shown[self.unknown[*at as usize].at].is_none();
+                self.unknown_order.sort_by_key(is_unseen);
             }
             2 => order.sort_by_key(|at| self.known[*at as usize].ended),
             _ => {
@@ -263,7 +263,7 @@ impl<'a, M: Model> Search<'a, M> {
             self.turns += 1;
             self.steps += 1;
             if let Some(why) = self.used_up() {
-                return Some(Found::Gave(why));
+                return Some(Found::GaveUp(why));
             }
             if self.steps >= self.attempt_until {
                 return None;

@@ -34,11 +34,11 @@
 //! | `batch`, `shrink` | running many seeds, and shrinking a failing run |
 
 mod batch;
+mod checker;
 mod cluster;
 mod counts;
 mod faults;
 mod heal;
-mod judge;
 mod load;
 mod operators;
 mod oracle;

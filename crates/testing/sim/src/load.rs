@@ -2,9 +2,9 @@
 
 use quorate_store::{ClientOutcome, ClientRequest, RequestId};
 
-use crate::cluster::{Asker, Cluster, Event, LastTask, Sim};
+use crate::cluster::{Asker, Cluster, Event, FinalTask, Sim};
 use crate::violation::Violation;
-use crate::workload::{Todo, Workload};
+use crate::workload::{Action, Workload};
 
 pub(crate) struct Load {
     pub(crate) workload: Workload,
@@ -31,7 +31,7 @@ impl Load {
             return;
         }
         if let Asker::Client(_) = asker
-            && let Some(left_us) = cluster.sim.plan.lull_left_us(cluster.sim.now_us)
+            && let Some(left_us) = cluster.sim.plan.idle_left_us(cluster.sim.now_us)
         {
             return ask_later(&mut cluster.sim, left_us, asker);
         }
@@ -48,7 +48,7 @@ impl Load {
     }
 
     /// Schedules the final reads or writes of the liveness phase.
-    pub(crate) fn begin(&mut self, sim: &mut Sim, tasks: Vec<LastTask>) {
+    pub(crate) fn begin(&mut self, sim: &mut Sim, tasks: Vec<FinalTask>) {
         self.tasks = tasks.len();
         for task in tasks {
             let after_us = sim.rng.below(10_000);
@@ -61,8 +61,8 @@ impl Load {
     }
 
     /// Sends the request for a task of the liveness phase, or postpones it if its node is down.
-    fn last(&mut self, cluster: &mut Cluster, task: LastTask) {
-        if let LastTask::Write { node, .. } = task
+    fn last(&mut self, cluster: &mut Cluster, task: FinalTask) {
+        if let FinalTask::Write { node, .. } = task
             && !cluster.nodes[node].is_up()
         {
             return cluster.sim.after(5_000, Event::Ask(Asker::Last(task)));
@@ -80,14 +80,14 @@ impl Load {
 
     /// Carries out the workload's pending actions.
     fn act(&mut self, cluster: &mut Cluster) {
-        for todo in self.workload.take_todo() {
-            match todo {
-                Todo::Issue { node, request } => issue(cluster, node, request),
-                Todo::Wake { command, at_us } => {
+        for action in self.workload.take_actions() {
+            match action {
+                Action::Issue { node, request } => issue(cluster, node, request),
+                Action::Wake { command, at_us } => {
                     let at_us = at_us.max(cluster.sim.now_us);
                     cluster.sim.at(at_us, Event::Command { command });
                 }
-                Todo::Ended { asker, ok } => self.ended(&mut cluster.sim, asker, ok),
+                Action::Ended { asker, ok } => self.ended(&mut cluster.sim, asker, ok),
             }
         }
     }

@@ -47,7 +47,7 @@ impl World {
         let routes = first_routes(&bootstrap);
         let workload = Workload::new(
             plan.load.clone(),
-            plan.leases_may_lie(),
+            plan.lease_reads_may_be_stale(),
             plan.bulk.value_bytes,
             rng.fork(),
             nodes.len(),
@@ -132,7 +132,7 @@ impl World {
     pub fn run_until(&mut self, until_us: u64) -> Result<(), Violation> {
         let until_us = until_us.min(self.end_us);
         loop {
-            self.hand_on()?;
+            self.propagate()?;
             match self.cluster.sim.next(until_us) {
                 Some(event) => self.happen(event)?,
                 None => return Ok(()),
@@ -142,9 +142,9 @@ impl World {
 
     /// Propagates side effects between the parts: operators' placement choices, finished requests, and the deaths of
     /// processes.
-    fn hand_on(&mut self) -> Result<(), Violation> {
+    fn propagate(&mut self) -> Result<(), Violation> {
         for shard in self.operators.shards.changed.drain(..) {
-            self.oracles.tolerance.wished(shard);
+            self.oracles.tolerance.chosen_by_operator(shard);
         }
         for command in self.operators.placement.asked.drain(..) {
             self.oracles.tolerance.asked(&command);
@@ -162,7 +162,7 @@ impl World {
             self.transactions.go_on(&mut self.cluster)?;
             self.load.lost(&mut self.cluster, node)?;
         }
-        self.queues.hand_on(&mut self.cluster)
+        self.queues.propagate(&mut self.cluster)
     }
 
     fn happen(&mut self, event: Event) -> Result<(), Violation> {
@@ -230,7 +230,7 @@ impl World {
         let cluster = &mut self.cluster;
         if cluster.arrives(from, to, number, &message) {
             if matches!(message, PeerMessage::SnapshotChunk(_)) {
-                self.faults.piece_arrives(cluster, to);
+                self.faults.chunk_arrives(cluster, to);
             }
             let from = cluster.nodes[from].identity.store;
             let process = cluster.nodes[to].process.as_ref();

@@ -34,7 +34,7 @@ pub struct Held {
     /// The value.
     pub value: Value,
     /// Whether the key has a deadline, so that it may expire at any moment.
-    pub mortal: bool,
+    pub can_expire: bool,
 }
 
 type Place = (u8, Bytes);
@@ -164,12 +164,21 @@ impl GroupState {
         Some(match (name, rest) {
             ("set", [text]) => {
                 let value = Value::Number(number(text).filter(|number| *text == number.to_string())?);
-                self.0.insert(place, Held { value, mortal: false });
+                self.0.insert(
+                    place,
+                    Held {
+                        value,
+                        can_expire: false,
+                    },
+                );
                 Reply::text("OK")
             }
             ("persist", []) => {
                 let held = self.0.get_mut(&place);
-                count(held.is_some_and(|held| std::mem::take(&mut held.mortal)).into())
+                count(
+                    held.is_some_and(|held| std::mem::take(&mut held.can_expire))
+                        .into(),
+                )
             }
             ("copy", [to, replace]) if replace == "replace" => match self.0.get(&place).cloned() {
                 _ if to == key => Reply::Error("ERR".into()),
@@ -189,7 +198,7 @@ impl GroupState {
                 let reply = count(held.is_some().into());
                 match held {
                     Some(_) if is_over => drop(self.0.remove(&place)),
-                    Some(held) => held.mortal = true,
+                    Some(held) => held.can_expire = true,
                     None => {}
                 }
                 reply
@@ -267,7 +276,13 @@ impl GroupState {
             let reply = change(&mut new);
             if !new.is_empty() {
                 let value = new.hold();
-                self.0.insert(place, Held { value, mortal: false });
+                self.0.insert(
+                    place,
+                    Held {
+                        value,
+                        can_expire: false,
+                    },
+                );
             }
             return reply;
         };
@@ -292,7 +307,13 @@ impl GroupState {
             Some(_) => wrong_type(),
             None if increment => {
                 let value = Value::Number(1);
-                self.0.insert(place.clone(), Held { value, mortal: false });
+                self.0.insert(
+                    place.clone(),
+                    Held {
+                        value,
+                        can_expire: false,
+                    },
+                );
                 Reply::Int(1)
             }
             None => Reply::Nil,
@@ -301,15 +322,15 @@ impl GroupState {
 
     /// Adds this state to `next`, with every combination of expired keys.
     pub(super) fn vanish(self, next: &mut Vec<Self>) {
-        let mortal: Vec<Place> = self
+        let can_expire: Vec<Place> = self
             .0
             .iter()
-            .filter(|(_, held)| held.mortal)
+            .filter(|(_, held)| held.can_expire)
             .map(|(place, _)| place.clone())
             .collect();
         let first = next.len();
         next.push(self);
-        for place in mortal {
+        for place in can_expire {
             for at in first..next.len() {
                 let mut without = next[at].clone();
                 without.0.remove(&place);
@@ -385,7 +406,7 @@ impl fmt::Display for GroupState {
                     write!(f, "hash {{{}}}", show(pairs.collect()))?;
                 }
             }
-            if held.mortal {
+            if held.can_expire {
                 write!(f, " until its deadline")?;
             }
         }

@@ -16,10 +16,10 @@ use quorate_random::Rng;
 /// Applies a command to the simulated object, whose value may first expire if it has a deadline.
 fn answer(state: &KvState, operation: &Operation, rng: &mut Rng) -> (KvState, Answer) {
     let mut state = state.clone();
-    if state.mortal && rng.one_in(4) {
+    if state.can_expire && rng.one_in(4) {
         state = KvState {
             value: None,
-            mortal: false,
+            can_expire: false,
         };
     }
     apply(state, &operation.command)

@@ -82,7 +82,7 @@ impl Clock {
     }
 
     /// Freezes both clocks for `for_us`, like those of a paused virtual machine.
-    pub(crate) fn stand_still(&mut self, now_us: u64, for_us: u64) {
+    pub(crate) fn freeze(&mut self, now_us: u64, for_us: u64) {
         self.set_rate(now_us, self.rate_ppm);
         self.origin_us = self.origin_us.max(now_us + for_us);
     }
@@ -172,14 +172,14 @@ mod tests {
     fn clocks_that_stand_still_miss_that_time_and_no_more() {
         let mut clock = Clock::new(&mut Rng::new(5), 0.0);
         let before = clock.times(1_000_000);
-        clock.stand_still(1_000_000, 300_000);
+        clock.freeze(1_000_000, 300_000);
         clock.set_rate(1_200_000, 0);
         assert_eq!(clock.times(1_299_999), before);
         assert_eq!(clock.when(1_100_000, before.mono_us + 10), 1_300_010);
         let after = clock.times(2_300_000);
         assert_eq!(after.mono_us, before.mono_us + 1_000_000);
         assert_eq!(after.wall_ms, before.wall_ms + 1_000);
-        clock.stand_still(2_300_000, 10_000_000);
+        clock.freeze(2_300_000, 10_000_000);
         clock.settle(2_400_000);
         assert_eq!(clock.times(2_400_000).wall_ms, WALL_START_MS as u64 + 2_400);
         assert!(clock.times(2_500_000).mono_us > clock.times(2_400_000).mono_us);

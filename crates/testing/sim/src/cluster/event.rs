@@ -158,12 +158,12 @@ pub(crate) enum Asker {
     /// A client in a burst around a fault. It uses the key `hot` half of the time, and sends `left` more requests.
     Burst { client: usize, hot: usize, left: u64 },
     /// A task of the liveness phase, which must succeed.
-    Last(LastTask),
+    Last(FinalTask),
 }
 
 /// A request that must succeed in the liveness phase.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum LastTask {
+pub(crate) enum FinalTask {
     /// A write on a key, through a node.
     Write { key: usize, node: usize },
     /// The final read of a key.

@@ -202,21 +202,21 @@ pub enum Verdict {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FilterId(u64);
 
-type Judge = Box<dyn FnMut(&Passing<'_>) -> Verdict>;
+type Filter = Box<dyn FnMut(&Passing<'_>) -> Verdict>;
 
 /// All filters, in the order in which they were added.
 #[derive(Default)]
 pub(crate) struct Filters {
-    filters: Vec<(FilterId, Judge)>,
+    filters: Vec<(FilterId, Filter)>,
     next_id: u64,
 }
 
 impl Filters {
     /// Adds a filter after the existing ones.
-    pub(crate) fn add(&mut self, judge: impl FnMut(&Passing<'_>) -> Verdict + 'static) -> FilterId {
+    pub(crate) fn add(&mut self, filter: impl FnMut(&Passing<'_>) -> Verdict + 'static) -> FilterId {
         self.next_id += 1;
         let id = FilterId(self.next_id);
-        self.filters.push((id, Box::new(judge)));
+        self.filters.push((id, Box::new(filter)));
         id
     }
 
@@ -225,9 +225,9 @@ impl Filters {
     }
 
     /// The first verdict other than `Pass`, if any.
-    pub(crate) fn judge(&mut self, passing: &Passing<'_>) -> Verdict {
-        for (_, judge) in &mut self.filters {
-            let verdict = judge(passing);
+    pub(crate) fn verdict(&mut self, passing: &Passing<'_>) -> Verdict {
+        for (_, filter) in &mut self.filters {
+            let verdict = filter(passing);
             if verdict != Verdict::Pass {
                 return verdict;
             }

@@ -50,7 +50,7 @@ pub(crate) use damage::Loss;
 pub(crate) use disks::Death;
 pub use event::Ticket;
 pub(crate) use event::{
-    Asker, CallStep, Due, Event, FaultStep, LastTask, OrderedStep, PlacementStep, QueueStep, Step,
+    Asker, CallStep, Due, Event, FaultStep, FinalTask, OrderedStep, PlacementStep, QueueStep, Step,
 };
 pub use filter::{FilterId, MessageKind, Passing, Verdict};
 pub(crate) use network::Network;
@@ -275,7 +275,7 @@ impl Cluster {
             self.sim.after(after_us, Event::Connect { a, b });
             return Ok(());
         }
-        if !self.greet(a, b)? {
+        if !self.handshake(a, b)? {
             return Ok(());
         }
         let number = self.network.connect(a, b);
@@ -298,7 +298,7 @@ impl Cluster {
 
     /// Simulates the transport's handshake (P7): each store checks the other's incarnation, and durably records it at
     /// first contact. Returns whether both accept.
-    fn greet(&mut self, a: usize, b: usize) -> Result<bool, Violation> {
+    fn handshake(&mut self, a: usize, b: usize) -> Result<bool, Violation> {
         for (side, other) in [(a, b), (b, a)] {
             let theirs = self.nodes[other].identity;
             let Node { process, disks, .. } = &mut self.nodes[side];

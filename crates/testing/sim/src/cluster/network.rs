@@ -332,7 +332,7 @@ impl Network {
         let traffic = &mut self.link_mut(from, to).traffic;
         traffic.messages += 1;
         traffic.bytes += bytes;
-        match self.filters.judge(&Passing {
+        match self.filters.verdict(&Passing {
             now_us,
             from,
             to,

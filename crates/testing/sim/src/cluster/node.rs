@@ -330,8 +330,8 @@ impl Node {
         for &worker in &turn.begin_sync {
             self.begin_sync(sim, worker);
         }
-        if let Some(rests_us) = turn.rests_us {
-            self.later(sim, rests_us, Due::Tick);
+        if let Some(descheduled_us) = turn.descheduled_us {
+            self.later(sim, descheduled_us, Due::Tick);
         }
         for &(worker, up_to) in &turn.make_durable {
             let takes_us = self.disks.durable_us(sim);
@@ -464,7 +464,7 @@ impl Node {
 
     /// Pauses the process and its clocks, as when a host suspends a virtual machine.
     pub(crate) fn pause_machine(&mut self, sim: &mut Sim, for_us: u64) {
-        self.clock.stand_still(sim.now_us, for_us);
+        self.clock.freeze(sim.now_us, for_us);
         self.pause(sim, for_us);
         self.plan_tick(sim, 0);
     }

@@ -27,7 +27,7 @@ use super::worker::{ROUNDS_MAX, Worker};
 use crate::rng::Rng;
 
 /// A worker is descheduled in one of this many turns.
-const REST_ONE_IN: u64 = 12;
+const DESCHEDULE_ONE_IN: u64 = 12;
 
 fn open_failed(disk: &SimDisk, error: &OpenError) -> Stop {
     match disk.list() {
@@ -309,10 +309,10 @@ impl Process {
             self.input(Input::Tick);
             self.workers
                 .iter_mut()
-                .for_each(|worker| worker.rests_until_us = 0);
-        } else if self.workers.len() > 1 && self.rng.one_in(REST_ONE_IN) {
+                .for_each(|worker| worker.descheduled_until_us = 0);
+        } else if self.workers.len() > 1 && self.rng.one_in(DESCHEDULE_ONE_IN) {
             let number = self.rng.below(self.workers.len() as u64) as usize;
-            self.workers[number].rests_until_us = times.mono_us + self.rng.range_log(20, tick_us);
+            self.workers[number].descheduled_until_us = times.mono_us + self.rng.range_log(20, tick_us);
         }
         self.workers
             .iter_mut()
@@ -326,8 +326,8 @@ impl Process {
             .workers
             .iter()
             .filter(|worker| worker.has_work() || worker.store.has_backlog());
-        turn.rests_us = waiting
-            .map(|worker| worker.rests_until_us.saturating_sub(times.mono_us))
+        turn.descheduled_us = waiting
+            .map(|worker| worker.descheduled_until_us.saturating_sub(times.mono_us))
             .min();
         let mut counters = *self.first().counters();
         self.stores()
@@ -353,7 +353,7 @@ impl Process {
             }
             let first = self.rng.below(count as u64) as usize;
             let mut numbers = (first..count).chain(0..first);
-            let runs = |worker: &Worker| worker.has_work() && worker.rests_until_us <= times.mono_us;
+            let runs = |worker: &Worker| worker.has_work() && worker.descheduled_until_us <= times.mono_us;
             let Some(number) = numbers.find(|number| runs(&self.workers[*number])) else {
                 return Ok(());
             };

@@ -5,27 +5,27 @@ use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
 #[derive(Debug)]
-struct Planned<T> {
+struct Scheduled<T> {
     at_us: u64,
     number: u64,
     event: T,
 }
 
-impl<T> PartialEq for Planned<T> {
+impl<T> PartialEq for Scheduled<T> {
     fn eq(&self, other: &Self) -> bool {
         self.number == other.number
     }
 }
 
-impl<T> Eq for Planned<T> {}
+impl<T> Eq for Scheduled<T> {}
 
-impl<T> PartialOrd for Planned<T> {
+impl<T> PartialOrd for Scheduled<T> {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl<T> Ord for Planned<T> {
+impl<T> Ord for Scheduled<T> {
     /// Reversed, because `BinaryHeap` is a max-heap.
     fn cmp(&self, other: &Self) -> Ordering {
         (other.at_us, other.number).cmp(&(self.at_us, self.number))
@@ -34,7 +34,7 @@ impl<T> Ord for Planned<T> {
 
 #[derive(Debug)]
 pub(crate) struct Queue<T> {
-    heap: BinaryHeap<Planned<T>>,
+    heap: BinaryHeap<Scheduled<T>>,
     next_number: u64,
 }
 
@@ -48,7 +48,7 @@ impl<T> Queue<T> {
 
     pub(crate) fn push(&mut self, at_us: u64, event: T) {
         self.next_number += 1;
-        self.heap.push(Planned {
+        self.heap.push(Scheduled {
             at_us,
             number: self.next_number,
             event,

@@ -272,7 +272,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_errors_that_judges_tell_apart_are_read_back() {
+    fn the_errors_that_checkers_tell_apart_are_read_back() {
         let read = |text: Vec<u8>| failure_of(&String::from_utf8(text).unwrap());
         for refusal in [
             Refusal::NoLeader(ShardId(7)),

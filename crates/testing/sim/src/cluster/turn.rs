@@ -123,7 +123,7 @@ pub(crate) struct Turn {
     /// The workers that need a log sync and had none in progress.
     pub(crate) begin_sync: Vec<usize>,
     /// The time until a descheduled worker with pending work runs again.
-    pub(crate) rests_us: Option<u64>,
+    pub(crate) descheduled_us: Option<u64>,
     /// Why the process stopped, if it did.
     pub(crate) stop: Option<Stop>,
 }

@@ -34,7 +34,7 @@ const MAINTAIN_STEPS: usize = 3_000;
 
 /// Picks reads that are deferred once, as if their answers were too long. Scripted clients and operators have higher
 /// ids and are exempt.
-fn has_no_room(id: RequestId) -> bool {
+fn is_forced_to_defer(id: RequestId) -> bool {
     id.0 < 1 << 61
         && id
             .0
@@ -61,7 +61,7 @@ pub(crate) struct Worker {
     pub(super) rounds: Rounds,
     pub(super) jobs: Jobs,
     /// The worker is descheduled until this monotonic time.
-    pub(super) rests_until_us: u64,
+    pub(super) descheduled_until_us: u64,
 }
 
 impl Worker {
@@ -85,7 +85,7 @@ impl Worker {
             coverage: Coverage::default(),
             rounds: Rounds::default(),
             jobs: Jobs::default(),
-            rests_until_us: 0,
+            descheduled_until_us: 0,
         }
     }
 
@@ -169,7 +169,7 @@ impl Worker {
                 _ => {}
             }
             match input {
-                Input::Client(request) if has_no_room(request.id) && self.store.under_way() > 0 => {
+                Input::Client(request) if is_forced_to_defer(request.id) && self.store.under_way() > 0 => {
                     self.store.read_within(times, request, 0)?
                 }
                 Input::Client(request) if self.takes_fast_path(times, &request) => {}
@@ -373,7 +373,7 @@ impl Driver for Worker {
     fn submit(&mut self, times: Times, request: ClientRequest, room: Option<u32>) -> Result<(), Stop> {
         self.deadlines.taken(request.id, times, request.timeout_ms);
         match room {
-            Some(_) if has_no_room(request.id) => self.store.read_within(times, request, 0)?,
+            Some(_) if is_forced_to_defer(request.id) => self.store.read_within(times, request, 0)?,
             Some(bytes_max) => self.store.read_within(times, request, bytes_max)?,
             None => self.store.handle(times, Input::Client(request))?,
         }

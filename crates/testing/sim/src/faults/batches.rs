@@ -33,12 +33,12 @@ const AIMS: [(BatchStep, When); 12] = [
 
 /// A fault that waits for its step.
 #[derive(Debug)]
-pub(super) struct Ambush {
+pub(super) struct BatchTrigger {
     aim: (BatchStep, When),
     rng: Rng,
 }
 
-impl Ambush {
+impl BatchTrigger {
     pub(super) fn new(rng: &mut Rng) -> Self {
         Self {
             aim: *rng.pick(&AIMS),
@@ -47,7 +47,7 @@ impl Ambush {
     }
 
     /// Schedules the fault if a node's turn contains the awaited step. Returns whether it does.
-    pub(super) fn springs(&mut self, cluster: &mut Cluster, node: usize, turn: &Turn) -> bool {
+    pub(super) fn fires(&mut self, cluster: &mut Cluster, node: usize, turn: &Turn) -> bool {
         let Some((node, shard)) = self.victim(node, turn) else {
             return false;
         };

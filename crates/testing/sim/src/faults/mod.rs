@@ -26,7 +26,7 @@ use crate::plan::{Fault, Schedule, Strike};
 use crate::rng::Rng;
 use crate::workload::Workload;
 
-use batches::Ambush;
+use batches::BatchTrigger;
 use triggers::Triggers;
 
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -36,7 +36,7 @@ pub(crate) struct Faults {
     pub(crate) rng: Rng,
     schedule: Schedule,
     triggers: Triggers,
-    ambushes: Vec<Ambush>,
+    batch_triggers: Vec<BatchTrigger>,
     /// The sequence numbers of the faults injected so far.
     struck: Vec<u64>,
     clients: usize,
@@ -53,7 +53,7 @@ impl Faults {
             rng,
             schedule,
             triggers: Triggers::default(),
-            ambushes: Vec::new(),
+            batch_triggers: Vec::new(),
             struck: Vec::new(),
             clients: workload.clients(),
             keys: workload.keys(),
@@ -65,17 +65,17 @@ impl Faults {
     /// Fires the triggers for a node's turn, before its messages are sent. `num` is the number of the newest config.
     pub(crate) fn turned(&mut self, cluster: &mut Cluster, node: usize, turn: &Turn, num: u64) {
         if !cluster.sim.is_healing {
-            self.ambushes
-                .retain_mut(|ambush| !ambush.springs(cluster, node, turn));
+            self.batch_triggers
+                .retain_mut(|trigger| !trigger.fires(cluster, node, turn));
             let due = self.triggers.turned(cluster, node, turn, num);
             self.take_steps(cluster, due);
         }
     }
 
     /// Called when a snapshot chunk arrives at a node. Kills the process if a trigger waits for this chunk.
-    pub(crate) fn piece_arrives(&mut self, cluster: &mut Cluster, node: usize) {
+    pub(crate) fn chunk_arrives(&mut self, cluster: &mut Cluster, node: usize) {
         if !cluster.sim.is_healing
-            && let Some((how, back_us)) = self.triggers.piece_arrives()
+            && let Some((how, back_us)) = self.triggers.chunk_arrives()
         {
             cluster.die(node, how, "dies of a snapshot");
             cluster.sim.after(back_us, Event::Start { node });
@@ -228,11 +228,11 @@ impl Faults {
             }
             Fault::Damage => self.damage_and_restart(cluster, node),
             Fault::Partition => {
-                let pairs = self.division(cluster);
+                let pairs = self.random_partition(cluster);
                 self.block(cluster, pairs);
             }
             Fault::Flapping => {
-                let pairs = self.division(cluster);
+                let pairs = self.random_partition(cluster);
                 let until_us = now_us + self.lasts_us(cluster) * 2;
                 let tick_us = cluster.sim.plan.store.tick_us;
                 let period_us = self.rng.range_log(tick_us, longest_us(cluster) / 4);
@@ -270,7 +270,7 @@ impl Faults {
                 let due = self.triggers.await_leaders(cluster, &mut self.rng);
                 self.take_steps(cluster, due);
             }
-            Fault::MidBatch => self.ambushes.push(Ambush::new(&mut self.rng)),
+            Fault::MidBatch => self.batch_triggers.push(BatchTrigger::new(&mut self.rng)),
             Fault::Bridge => self.begin_bridge(cluster),
             Fault::DieInSnapshot if self.rng.one_in(2) => self.triggers.await_new_log(&mut self.rng),
             Fault::DieInSnapshot => self.triggers.await_snapshot(&mut self.rng),
@@ -404,7 +404,7 @@ impl Faults {
 /// The network.
 impl Faults {
     /// The links across a random partition into two sides, in both directions.
-    fn division(&mut self, cluster: &Cluster) -> Vec<(usize, usize)> {
+    fn random_partition(&mut self, cluster: &Cluster) -> Vec<(usize, usize)> {
         let count = cluster.nodes.len();
         let side = self.rng.range(1, (1 << count) - 2);
         let is_left = |node: usize| side >> node & 1 == 1;

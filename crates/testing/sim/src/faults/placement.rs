@@ -22,14 +22,14 @@ impl Faults {
     pub(super) fn place(&mut self, cluster: &mut Cluster, operators: &mut Operators, config: &Config) {
         let placement = &mut operators.placement;
         if self.rng.one_in(8) {
-            let command = ControlCommand::Place(self.nonsense(config));
-            placement.change_in_vain(cluster, command);
-        } else if let Some(command) = self.sense(config, cluster) {
+            let command = ControlCommand::Place(self.invalid_command(config));
+            placement.send_invalid(cluster, command);
+        } else if let Some(command) = self.plausible_command(config, cluster) {
             placement.change(cluster, ControlCommand::Place(command));
         }
     }
 
-    fn sense(&mut self, config: &Config, cluster: &Cluster) -> Option<PlacementCommand> {
+    fn plausible_command(&mut self, config: &Config, cluster: &Cluster) -> Option<PlacementCommand> {
         let groups: Vec<GroupId> = config.groups.keys().copied().collect();
         let placed: BTreeSet<StoreId> = config.groups.values().flatten().copied().collect();
         let stores = cluster
@@ -41,7 +41,7 @@ impl Faults {
         let kind = self.rng.below(12);
         Some(match kind {
             0..4 if !free.is_empty() => self.joins(config, free),
-            0..6 => self.parts_with(config)?,
+            0..6 => self.shrink_group(config)?,
             6 | 7 if groups.len() > 1 => PlacementCommand::Leave(BTreeSet::from([group])),
             8 if !free.is_empty() => PlacementCommand::Regroup {
                 group,
@@ -81,7 +81,7 @@ impl Faults {
     }
 
     /// Removes some stores from a group, so that they can join as another group.
-    fn parts_with(&mut self, config: &Config) -> Option<PlacementCommand> {
+    fn shrink_group(&mut self, config: &Config) -> Option<PlacementCommand> {
         let large: Vec<GroupId> = config
             .groups
             .iter()
@@ -106,7 +106,7 @@ impl Faults {
     }
 
     /// A command that is invalid in every config.
-    fn nonsense(&mut self, config: &Config) -> PlacementCommand {
+    fn invalid_command(&mut self, config: &Config) -> PlacementCommand {
         let groups: Vec<GroupId> = config.groups.keys().copied().collect();
         let group = *self.rng.pick(&groups);
         match self.rng.below(6) {
@@ -158,7 +158,7 @@ impl Faults {
     /// Makes the next spare machine ask to join as a store.
     pub(super) fn bring_machine(&mut self, cluster: &mut Cluster, operators: &mut Operators) {
         let placement = &mut operators.placement;
-        if let Some(node) = placement.next_birth(cluster) {
+        if let Some(node) = placement.next_to_join(cluster) {
             placement.bring(cluster, node, self.rng.next_u64());
         }
     }

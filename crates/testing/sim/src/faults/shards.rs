@@ -14,7 +14,7 @@ use crate::plan::Fault;
 /// No more splits are requested above this number of shards.
 const SHARDS_MAX: usize = 16;
 /// The number of client requests in the burst that accompanies a split.
-const RUSH: usize = 48;
+const BURST_REQUESTS: usize = 48;
 
 impl Faults {
     /// Sends a random membership change, abort or leadership transfer through a random node.
@@ -57,7 +57,7 @@ impl Faults {
     }
 
     /// Sends a burst of requests to the slots that a split gives away, so that writes follow the split in the log.
-    fn rush(&mut self, cluster: &mut Cluster, given: Range<u16>) {
+    fn burst_on_slots(&mut self, cluster: &mut Cluster, given: Range<u16>) {
         let is_given = |key: &usize| self.slots[*key].is_some_and(|slot| given.contains(&slot));
         // Prefer a key group: few splits move one, and few of its requests are transactions with WATCH.
         let keys: Vec<usize> = match self.groups.iter().copied().find(is_given) {
@@ -69,7 +69,7 @@ impl Faults {
             return;
         }
         let commit_us = 2 * sim.plan.net.delay_us_max + sim.plan.disk.sync_us_max;
-        for client in (0..self.clients).cycle().take(RUSH) {
+        for client in (0..self.clients).cycle().take(BURST_REQUESTS) {
             let hot = *self.rng.pick(&keys);
             sim.after(
                 self.rng.below(commit_us),
@@ -122,7 +122,7 @@ impl Faults {
             _ => operators.shards.split(slot, replicas),
         };
         operators.shards.ask(cluster, node, shard, split);
-        self.rush(cluster, slot..end);
+        self.burst_on_slots(cluster, slot..end);
         if cluster.sim.plan.uses(Fault::PowerLoss) && self.rng.one_in(2) {
             self.triggers.await_new_log(&mut self.rng);
         }

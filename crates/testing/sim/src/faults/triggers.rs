@@ -154,7 +154,7 @@ impl Triggers {
     }
 
     /// Counts a snapshot chunk. If its receiver is to die, returns how, and the delay until the restart.
-    pub(super) fn piece_arrives(&mut self) -> Option<(Death, u64)> {
+    pub(super) fn chunk_arrives(&mut self) -> Option<(Death, u64)> {
         let (left, rng) = self.pieces.as_mut()?;
         *left -= 1;
         if *left > 0 {

@@ -16,17 +16,17 @@
 //! | moved and deleted data is garbage collected | `leftovers` |
 
 mod batches;
+mod convergence;
 mod cut_link;
-mod equal;
-mod left;
-mod map;
-mod placed;
+mod leftovers;
+mod placement;
+mod shard_map;
 
 use quorate_controller::{END_US, REST_US};
 use quorate_proto::CLUSTER_VERSION_MAX;
 use quorate_store::HEARTBEAT_EVERY_TICKS;
 
-use crate::cluster::LastTask;
+use crate::cluster::FinalTask;
 use crate::operators::Users;
 use crate::violation::Violation;
 use crate::world::World;
@@ -104,7 +104,7 @@ impl World {
         if is_scheduled {
             let property = "the placement comes about once faults have ended";
             self.wait(property, answered_us + PLACED_US, 20_000, |world| {
-                Ok(placed::lacks(&world.cluster, &world.oracles))
+                Ok(placement::lacks(&world.cluster, &world.oracles))
             })?;
         }
         let settled_us = self.now_us() - answered_us;
@@ -115,7 +115,7 @@ impl World {
         self.do_all(property, placed_us + requests_us, reads)?;
         let property = "all replicas become equal once faults have ended";
         self.wait(property, placed_us + EQUAL_TICKS * tick_us, 2_000, |world| {
-            equal::lacks(&mut world.cluster, &mut world.oracles)
+            convergence::lacks(&mut world.cluster, &mut world.oracles)
         })?;
         let until_us = self.now_us() + requests_us + IDS_US;
         let property = "no slot stays held once faults have ended";
@@ -129,21 +129,21 @@ impl World {
         let property = "the shard map is right once faults have ended";
         let until_us = self.now_us() + MAP_HEARTBEATS * HEARTBEAT_EVERY_TICKS * tick_us;
         self.wait(property, until_us, 5_000, |world| {
-            Ok(map::lacks(&world.cluster, &world.oracles))
+            Ok(shard_map::lacks(&world.cluster, &world.oracles))
         })?;
         let property = "what has moved leaves nothing behind";
         let until_us = self.now_us() + erased_us;
         self.wait(property, until_us, 20_000, |world| {
-            left::left_behind(&world.cluster)
+            leftovers::left_behind(&world.cluster)
         })?;
         let property = "what is deleted is swept";
         self.wait(property, self.now_us() + erased_us, 20_000, |world| {
-            left::unswept(&world.cluster)
+            leftovers::unswept(&world.cluster)
         })?;
-        map::check_configs(&mut self.cluster, &mut self.oracles)?;
+        shard_map::check_configs(&mut self.cluster, &mut self.oracles)?;
         if !self.is_over() {
             self.cluster.sim.counts.groups = self.load.workload.end()?;
-            let stale_reads = self.cluster.sim.plan.leases_may_lie();
+            let stale_reads = self.cluster.sim.plan.lease_reads_may_be_stale();
             self.cluster.sim.counts.queues += self.queues.end(self.load.workload.witness(), stale_reads)?;
             self.check_history()?;
         }
@@ -199,7 +199,7 @@ impl World {
         let lacks = |world: &mut Self| Ok(world.transactions.lacks());
         let property = "transactions end once faults have ended";
         self.wait(property, self.now_us() + TRANSACTIONS_US, 20_000, lacks)?;
-        self.transactions.begin_last(&mut self.cluster);
+        self.transactions.begin_final_check(&mut self.cluster);
         self.wait(property, self.now_us() + TRANSACTIONS_US, 20_000, lacks)
     }
 
@@ -231,7 +231,7 @@ impl World {
         let lacks = |world: &mut Self| Ok(world.ordered.lacks());
         let property = "transactions end once faults have ended";
         self.wait(property, self.now_us() + TRANSACTIONS_US, 20_000, lacks)?;
-        self.ordered.begin_last(&mut self.cluster);
+        self.ordered.begin_final_check(&mut self.cluster);
         let property = "ordered keys can be read, and the safe point rises, once faults have ended";
         self.wait(property, self.now_us() + TRANSACTIONS_US, 20_000, lacks)
     }
@@ -240,7 +240,7 @@ impl World {
         &mut self,
         property: &'static str,
         until_us: u64,
-        tasks: Vec<LastTask>,
+        tasks: Vec<FinalTask>,
     ) -> Result<(), Violation> {
         self.load.begin(&mut self.cluster.sim, tasks);
         self.wait(property, until_us, 2_000, |world| {
@@ -272,9 +272,9 @@ impl World {
     fn unanswered(&self) -> Option<String> {
         let left = self.operators.under_way();
         let members = self.cluster.members().into_iter();
-        let strangers = members.filter(|node| !self.cluster.nodes[*node].is_registered());
-        let strangers = strangers.count();
-        (left + strangers > 0)
-            .then(|| format!("{left} questions are left, {strangers} stores have not registered"))
+        let unregistered = members.filter(|node| !self.cluster.nodes[*node].is_registered());
+        let unregistered = unregistered.count();
+        (left + unregistered > 0)
+            .then(|| format!("{left} questions are left, {unregistered} stores have not registered"))
     }
 }

@@ -75,7 +75,7 @@ impl Given {
 
 /// What the controller is asked for.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Wish {
+pub(crate) enum Intent {
     Ids(u32),
     Timestamps(u32),
     /// A second bootstrap.
@@ -85,7 +85,7 @@ pub(crate) enum Wish {
 }
 
 struct Asked {
-    wish: Wish,
+    intent: Intent,
     /// The end of the highest range when the request was sent.
     above: u64,
 }
@@ -131,33 +131,33 @@ impl Ids {
         id: RequestId,
         outcome: &ClientOutcome,
     ) -> Result<(), Violation> {
-        let Asked { wish, above } = self.questions.answered(node, id)?;
-        match (wish, outcome) {
-            (Wish::Begin, ClientOutcome::Done(Answer::Error(CommandError::AlreadyBootstrapped)))
+        let Asked { intent, above } = self.questions.answered(node, id)?;
+        match (intent, outcome) {
+            (Intent::Begin, ClientOutcome::Done(Answer::Error(CommandError::AlreadyBootstrapped)))
             | (
-                Wish::Impostor(_),
+                Intent::Impostor(_),
                 ClientOutcome::Done(Answer::Error(
                     CommandError::OtherIncarnation | CommandError::StoreRemoved,
                 )),
             ) => Ok(()),
-            (Wish::Begin, other) => Err(Violation::new(ONCE, format!("a second bootstrap got {other:?}"))),
-            (Wish::Impostor(of), other) => {
+            (Intent::Begin, other) => Err(Violation::new(ONCE, format!("a second bootstrap got {other:?}"))),
+            (Intent::Impostor(of), other) => {
                 let detail = format!("whoever came as store {} got {other:?}", of + 1);
                 Err(Violation::new(IDENTITY, detail))
             }
-            (Wish::Ids(count), ClientOutcome::Done(Answer::Int(first))) => {
+            (Intent::Ids(count), ClientOutcome::Done(Answer::Int(first))) => {
                 self.given.give(UNIQUE, *first as u64, count, above)
             }
-            (Wish::Timestamps(count), ClientOutcome::Done(Answer::Int(first))) => {
+            (Intent::Timestamps(count), ClientOutcome::Done(Answer::Int(first))) => {
                 self.timestamps.give(TIMESTAMPS, *first as u64, count, above)
             }
-            (Wish::Timestamps(count), ClientOutcome::Done(other)) => {
+            (Intent::Timestamps(count), ClientOutcome::Done(other)) => {
                 let detail = format!("{count} timestamps were asked for, and the answer is {other:?}");
                 Err(Violation::new(TIMESTAMPS, detail))
             }
             // The request timed out without a leader.
-            (Wish::Timestamps(_), _) => Ok(()),
-            (Wish::Ids(count), other) => {
+            (Intent::Timestamps(_), _) => Ok(()),
+            (Intent::Ids(count), other) => {
                 let detail = format!("{count} ids were asked for, and the answer is {other:?}");
                 Err(Violation::new(UNIQUE, detail))
             }
@@ -177,31 +177,31 @@ impl Ids {
         let other = self.rng.below(nodes) as usize;
         let (kind, count) = (self.rng.below(REFUSED), self.rng.range(1, 5) as u32);
         let next_us = self.rng.below(most_us);
-        let wish = match kind {
-            0 => Wish::Begin,
+        let intent = match kind {
+            0 => Intent::Begin,
             // Only after the real store has registered.
-            1 if cluster.nodes[other].is_registered() => Wish::Impostor(other),
-            2..8 => Wish::Timestamps(count * 100),
-            _ => Wish::Ids(count),
+            1 if cluster.nodes[other].is_registered() => Intent::Impostor(other),
+            2..8 => Intent::Timestamps(count * 100),
+            _ => Intent::Ids(count),
         };
-        self.ask(cluster, node, wish);
+        self.ask(cluster, node, intent);
         cluster.sim.after(next_us, Event::TakeIds);
     }
 
     /// Sends a request to the controller through a node. Does nothing if the node is down.
-    pub(crate) fn ask(&mut self, cluster: &mut Cluster, node: usize, wish: Wish) {
+    pub(crate) fn ask(&mut self, cluster: &mut Cluster, node: usize, intent: Intent) {
         if !cluster.nodes[node].is_up() {
             return;
         }
-        let above = match wish {
+        let above = match intent {
             // With broken leases, a deposed leader may return lower timestamps.
-            Wish::Timestamps(_) if cluster.sim.plan.leases_may_lie() => 0,
-            Wish::Timestamps(_) => self.timestamps.end(),
+            Intent::Timestamps(_) if cluster.sim.plan.lease_reads_may_be_stale() => 0,
+            Intent::Timestamps(_) => self.timestamps.end(),
             _ => self.given.end(),
         };
-        let id = self.questions.ask(node, Asked { wish, above });
-        let command = match wish {
-            Wish::Timestamps(count) => {
+        let id = self.questions.ask(node, Asked { intent, above });
+        let command = match intent {
+            Intent::Timestamps(count) => {
                 cluster.sim.record(&[18, node as u64, id.0], || {
                     format!("n{} asks for {count} timestamps", node + 1)
                 });
@@ -217,15 +217,15 @@ impl Ids {
                 };
                 return cluster.input(node, Input::Client(request));
             }
-            Wish::Ids(count) => ControlCommand::AllocateIds { count },
-            Wish::Begin => ControlCommand::Bootstrap(FirstState {
+            Intent::Ids(count) => ControlCommand::AllocateIds { count },
+            Intent::Begin => ControlCommand::Bootstrap(FirstState {
                 cluster: cluster.nodes[node].identity.cluster,
                 stores: vec![StoreId(1)],
                 shards: 1,
                 replicas: 1,
                 next_id: 1000,
             }),
-            Wish::Impostor(of) => {
+            Intent::Impostor(of) => {
                 let Identity {
                     store, incarnation, ..
                 } = cluster.nodes[of].identity;
@@ -251,9 +251,9 @@ impl Ids {
 mod tests {
     use super::*;
 
-    fn asked(ids: &mut Ids, wish: Wish) -> RequestId {
+    fn asked(ids: &mut Ids, intent: Intent) -> RequestId {
         let above = ids.given.end();
-        ids.questions.ask(0, Asked { wish, above })
+        ids.questions.ask(0, Asked { intent, above })
     }
 
     fn given(first: i64) -> ClientOutcome {
@@ -263,17 +263,17 @@ mod tests {
     #[test]
     fn ids_that_overlap_or_fall_are_found() {
         let mut ids = Ids::new(1);
-        let early = asked(&mut ids, Wish::Ids(2));
-        let first = asked(&mut ids, Wish::Ids(3));
+        let early = asked(&mut ids, Intent::Ids(2));
+        let first = asked(&mut ids, Intent::Ids(3));
         ids.answered(0, first, &given(10)).unwrap();
         // This was requested before the other was answered, so it may be lower.
         ids.answered(0, early, &given(8)).unwrap();
         for (count, wrong) in [(1, 12), (5, 6), (3, 10), (1, 7)] {
-            let id = asked(&mut ids, Wish::Ids(count));
+            let id = asked(&mut ids, Intent::Ids(count));
             let found = ids.answered(0, id, &given(wrong)).unwrap_err();
             assert_eq!(found.property, UNIQUE, "{count} from {wrong}");
         }
-        let id = asked(&mut ids, Wish::Ids(1));
+        let id = asked(&mut ids, Intent::Ids(1));
         ids.answered(0, id, &given(13)).unwrap();
         assert!(ids.answered(0, id, &given(14)).is_err(), "answered twice");
     }
@@ -294,9 +294,9 @@ mod tests {
     fn a_second_beginning_is_found() {
         let mut ids = Ids::new(1);
         let refused = ClientOutcome::Done(Answer::Error(CommandError::AlreadyBootstrapped));
-        let id = asked(&mut ids, Wish::Begin);
+        let id = asked(&mut ids, Intent::Begin);
         ids.answered(0, id, &refused).unwrap();
-        let id = asked(&mut ids, Wish::Begin);
+        let id = asked(&mut ids, Intent::Begin);
         let done = ClientOutcome::Done(Answer::Ok);
         assert_eq!(ids.answered(0, id, &done).unwrap_err().property, ONCE);
     }
@@ -305,9 +305,9 @@ mod tests {
     fn an_impostor_that_is_taken_in_is_found() {
         let mut ids = Ids::new(1);
         let refused = ClientOutcome::Done(Answer::Error(CommandError::OtherIncarnation));
-        let id = asked(&mut ids, Wish::Impostor(2));
+        let id = asked(&mut ids, Intent::Impostor(2));
         ids.answered(0, id, &refused).unwrap();
-        let id = asked(&mut ids, Wish::Impostor(2));
+        let id = asked(&mut ids, Intent::Impostor(2));
         let done = ClientOutcome::Done(Answer::Ok);
         assert_eq!(ids.answered(0, id, &done).unwrap_err().property, IDENTITY);
     }

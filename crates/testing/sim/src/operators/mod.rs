@@ -19,7 +19,7 @@ use quorate_store::{ClientOutcome, RequestId};
 use crate::cluster::Cluster;
 use crate::violation::Violation;
 
-pub(crate) use ids::{Ids, Wish};
+pub(crate) use ids::{Ids, Intent};
 pub(crate) use placement::Placement;
 pub(crate) use shards::Shards;
 pub(crate) use users::Users;

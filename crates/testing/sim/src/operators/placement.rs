@@ -27,28 +27,28 @@ const GROWTH_US: [u64; 2] = [200_000, 10_000_000];
 
 /// A joining machine that waits for its store id.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Coming {
+struct Joining {
     node: usize,
     incarnation: Incarnation,
 }
 
 /// What the controller was asked for.
 #[derive(Debug)]
-enum Wish {
+enum Intent {
     /// A change that may succeed or be refused.
     Change,
     /// An invalid command that must be refused.
-    Nonsense(ControlCommand),
+    Invalid(ControlCommand),
     /// A machine asks for an id.
-    Admit(Coming),
+    Admit(Joining),
 }
 
 /// The operator's requests in flight and its pending goals.
 pub(crate) struct Placement {
     /// A separate random stream.
     rng: Rng,
-    questions: Questions<Wish>,
-    coming: Option<Coming>,
+    questions: Questions<Intent>,
+    joining: Option<Joining>,
     /// Stores that are to be removed once they are empty.
     removing: BTreeSet<StoreId>,
     /// The commands sent since the world last passed them to the oracles.
@@ -60,7 +60,7 @@ impl Placement {
         Self {
             rng: Rng::new(mix(seed, FIRST)),
             questions: Questions::new(FIRST),
-            coming: None,
+            joining: None,
             removing: BTreeSet::new(),
             asked: Vec::new(),
         }
@@ -68,7 +68,7 @@ impl Placement {
 
     /// The number of unanswered requests to running nodes, and of machines that wait for an id.
     pub(super) fn under_way(&self) -> usize {
-        self.questions.len() + usize::from(self.coming.is_some())
+        self.questions.len() + usize::from(self.joining.is_some())
     }
 
     /// Forgets the requests to a node that died.
@@ -77,7 +77,7 @@ impl Placement {
     }
 
     /// Asks the controller through any node that is up.
-    fn ask(&mut self, cluster: &mut Cluster, wish: Wish, command: ControlCommand) {
+    fn ask(&mut self, cluster: &mut Cluster, intent: Intent, command: ControlCommand) {
         let mut up = cluster.members();
         up.retain(|node| cluster.nodes[*node].is_up());
         if up.is_empty() {
@@ -85,7 +85,7 @@ impl Placement {
         }
         self.asked.push(command.clone());
         let node = *self.rng.pick(&up);
-        let id = self.questions.ask(node, wish);
+        let id = self.questions.ask(node, intent);
         cluster.sim.record(&[19, node as u64, id.0], || {
             format!("n{} is to ask the controller: {command:?}", node + 1)
         });
@@ -94,12 +94,12 @@ impl Placement {
 
     /// Asks for a change, which may be refused.
     pub(crate) fn change(&mut self, cluster: &mut Cluster, command: ControlCommand) {
-        self.ask(cluster, Wish::Change, command);
+        self.ask(cluster, Intent::Change, command);
     }
 
     /// Sends an invalid command, which must be refused.
-    pub(crate) fn change_in_vain(&mut self, cluster: &mut Cluster, command: ControlCommand) {
-        self.ask(cluster, Wish::Nonsense(command.clone()), command);
+    pub(crate) fn send_invalid(&mut self, cluster: &mut Cluster, command: ControlCommand) {
+        self.ask(cluster, Intent::Invalid(command.clone()), command);
     }
 
     /// Checks the controller's answer.
@@ -111,18 +111,18 @@ impl Placement {
         outcome: &ClientOutcome,
     ) -> Result<(), Violation> {
         match (self.questions.answered(node, id)?, outcome) {
-            (Wish::Nonsense(_), ClientOutcome::Done(Answer::Error(_))) | (Wish::Change, _) => Ok(()),
-            (Wish::Nonsense(command), other) => {
+            (Intent::Invalid(_), ClientOutcome::Done(Answer::Error(_))) | (Intent::Change, _) => Ok(()),
+            (Intent::Invalid(command), other) => {
                 let detail = format!("{command:?} got {other:?}");
                 Err(Violation::new("what cannot be is refused", detail))
             }
-            (Wish::Admit(coming), ClientOutcome::Done(Answer::Bulk(bytes))) => {
+            (Intent::Admit(joining), ClientOutcome::Done(Answer::Bulk(bytes))) => {
                 let admission = decode_admission(bytes).map_err(|error| {
                     Violation::new("an admission can be read", format!("{error}: {bytes:?}"))
                 })?;
-                self.admitted(cluster, coming, &admission)
+                self.admitted(cluster, joining, &admission)
             }
-            (Wish::Admit(coming), other) => not_admitted(cluster, coming, other),
+            (Intent::Admit(joining), other) => not_admitted(cluster, joining, other),
         }
     }
 
@@ -182,10 +182,10 @@ impl Placement {
     }
 
     fn grow(&mut self, cluster: &mut Cluster) {
-        if next_unborn(cluster).is_none_or(|node| node as u64 >= cluster.sim.plan.nodes) {
+        if next_spare(cluster).is_none_or(|node| node as u64 >= cluster.sim.plan.nodes) {
             return;
         }
-        if let Some(node) = self.next_birth(cluster) {
+        if let Some(node) = self.next_to_join(cluster) {
             let incarnation = self.rng.next_u64();
             self.bring(cluster, node, incarnation);
         }
@@ -193,14 +193,14 @@ impl Placement {
     }
 
     /// The next machine that can join, unless another one is joining.
-    pub(crate) fn next_birth(&self, cluster: &Cluster) -> Option<usize> {
-        next_unborn(cluster).filter(|_| self.coming.is_none())
+    pub(crate) fn next_to_join(&self, cluster: &Cluster) -> Option<usize> {
+        next_spare(cluster).filter(|_| self.joining.is_none())
     }
 
     /// Makes a machine ask to join.
     pub(crate) fn bring(&mut self, cluster: &mut Cluster, node: usize, incarnation: u64) {
         let incarnation = Incarnation(u128::from(incarnation));
-        self.coming = Some(Coming { node, incarnation });
+        self.joining = Some(Joining { node, incarnation });
         self.ask_for_admission(cluster);
         // Ask twice, like a node that restarts before it has the answer.
         if self.rng.one_in(3) {
@@ -210,20 +210,20 @@ impl Placement {
 
     /// Asks for a store id and schedules a retry, because the node that is asked may die or be slow.
     fn ask_for_admission(&mut self, cluster: &mut Cluster) {
-        let Some(coming) = self.coming else {
+        let Some(joining) = self.joining else {
             return;
         };
-        let name = Bytes::from(format!("n{}", coming.node + 1));
+        let name = Bytes::from(format!("n{}", joining.node + 1));
         let record = StoreRecord {
             store: StoreId(0),
-            incarnation: coming.incarnation,
+            incarnation: joining.incarnation,
             client: name.clone(),
             peer: name.clone(),
             http: name,
-            labels: cluster.sim.plan.labels_of(coming.node),
+            labels: cluster.sim.plan.labels_of(joining.node),
             roles: Roles::BOTH,
         };
-        self.ask(cluster, Wish::Admit(coming), ControlCommand::Admit(record));
+        self.ask(cluster, Intent::Admit(joining), ControlCommand::Admit(record));
         let step = PlacementStep::Birth;
         cluster.sim.after(PATIENCE_US, Event::Placement(step));
     }
@@ -232,10 +232,10 @@ impl Placement {
     fn admitted(
         &mut self,
         cluster: &mut Cluster,
-        coming: Coming,
+        joining: Joining,
         admission: &Admission,
     ) -> Result<(), Violation> {
-        let Coming { node, incarnation } = coming;
+        let Joining { node, incarnation } = joining;
         let identity = Identity {
             cluster: admission.cluster,
             store: admission.store,
@@ -247,7 +247,7 @@ impl Placement {
             let detail = format!("the machine that would be n{} got {admission:?}", node + 1);
             return Err(Violation::new("a new store gets the next id, once", detail));
         }
-        self.coming.take_if(|other| *other == coming);
+        self.joining.take_if(|other| *other == joining);
         let state = &mut cluster.nodes[node];
         if state.service.is_none() {
             state.service = Some(Service::Active);
@@ -260,19 +260,19 @@ impl Placement {
     }
 }
 
-fn next_unborn(cluster: &Cluster) -> Option<usize> {
+fn next_spare(cluster: &Cluster) -> Option<usize> {
     let mut nodes = cluster.nodes.iter();
     nodes.position(|node| node.service.is_none())
 }
 
-fn not_admitted(cluster: &Cluster, coming: Coming, outcome: &ClientOutcome) -> Result<(), Violation> {
-    let is_removed = cluster.nodes[coming.node].service == Some(Service::Removed);
+fn not_admitted(cluster: &Cluster, joining: Joining, outcome: &ClientOutcome) -> Result<(), Violation> {
+    let is_removed = cluster.nodes[joining.node].service == Some(Service::Removed);
     match outcome {
         // A newly elected leader is not ready yet. The request is retried.
         ClientOutcome::Done(Answer::Error(CommandError::NotHeardYet)) => Ok(()),
         ClientOutcome::Done(Answer::Error(CommandError::StoreRemoved)) if is_removed => Ok(()),
         _ => {
-            let detail = format!("the machine that would be n{} got {outcome:?}", coming.node + 1);
+            let detail = format!("the machine that would be n{} got {outcome:?}", joining.node + 1);
             Err(Violation::new("a new store is admitted", detail))
         }
     }

@@ -14,13 +14,13 @@ pub(crate) struct Durable(BTreeMap<At, Index>);
 
 impl Durable {
     /// Records that a replica acknowledged its log up to `index`.
-    pub(crate) fn vouched(&mut self, at: At, index: Index) {
+    pub(crate) fn acknowledged_up_to(&mut self, at: At, index: Index) {
         let known = self.0.entry(at).or_default();
         *known = index.max(*known);
     }
 
     /// The index up to which a replica has acknowledged its log.
-    pub(crate) fn vouched_for(&self, at: At) -> Index {
+    pub(crate) fn acknowledged_index(&self, at: At) -> Index {
         self.0.get(&at).copied().unwrap_or_default()
     }
 
@@ -46,19 +46,19 @@ impl Durable {
 
     /// Compares the log found at a restart (`after`) with the log that was written (`before`).
     pub(crate) fn restarted(&mut self, at: At, before: &Mirror, after: &Mirror) -> Result<(), Violation> {
-        let vouched = self.vouched_for(at);
+        let acknowledged_up_to = self.acknowledged_index(at);
         let violation = |what: String| {
             let detail = format!(
-                "shard {} on node {}: {what}; it had vouched up to {vouched}",
+                "shard {} on node {}: {what}; it had vouched up to {acknowledged_up_to}",
                 at.1,
                 at.0 + 1
             );
             Err(Violation::new("what was vouched for survives", detail))
         };
-        if after.last() < vouched {
+        if after.last() < acknowledged_up_to {
             return violation(format!("the log ends at {} after a crash", after.last()));
         }
-        for (index, term, hash) in before.range(after.base().next(), vouched) {
+        for (index, term, hash) in before.range(after.base().next(), acknowledged_up_to) {
             if after.get(index) != Some((term, hash)) {
                 return violation(format!(
                     "entry {index} of term {term} is another one after a crash"
@@ -91,7 +91,7 @@ mod tests {
             Mirror::new(Index(1), None, entries.iter())
         };
         let mut oracle = Durable::default();
-        oracle.vouched(at, Index(4));
+        oracle.acknowledged_up_to(at, Index(4));
         let before = log(&[2, 2, 3, 3]);
         assert_eq!(
             oracle.restarted(at, &before, &log(&[2, 2, 3])),

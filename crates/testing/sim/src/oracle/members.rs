@@ -16,7 +16,7 @@ pub(crate) struct Members {
     seen: BTreeMap<(ShardId, ReplicaId), usize>,
     erased: BTreeMap<At, ReplicaId>,
     /// For each shard, the index of the last configuration change that was checked.
-    judged: BTreeMap<ShardId, Index>,
+    checked: BTreeMap<ShardId, Index>,
 }
 
 impl Members {
@@ -60,11 +60,11 @@ impl Members {
         change: &ConfChange,
         has_state: impl Fn(usize, ReplicaId) -> bool,
     ) -> Result<(), Violation> {
-        let judged = self.judged.entry(shard).or_default();
-        if index <= *judged {
+        let checked = self.checked.entry(shard).or_default();
+        if index <= *checked {
             return Ok(());
         }
-        *judged = index;
+        *checked = index;
         for single in &change.changes {
             let replica = single.replica;
             if single.kind != ConfChangeKind::AddVoter

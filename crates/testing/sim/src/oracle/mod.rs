@@ -5,7 +5,7 @@
 //! | --- | --- | --- |
 //! | one vote per term, remembered | Raft 5.2 | `votes` |
 //! | no vote during a rebuild, or right after a start | P3, L2 | `abstention` |
-//! | a replica that lacks what it acknowledged is quarantined | P3 | `debts` |
+//! | a replica that lacks what it acknowledged is quarantined | P3 | `lost_entries` |
 //! | election safety | Raft 5.2 | `election_safety` |
 //! | leader append-only | Raft 5.3 | `append_only` |
 //! | a leader commits by counting in its own term | Raft 5.4.2 | `commit_rule` |
@@ -30,7 +30,6 @@ mod append_only;
 mod commit_rule;
 mod configs;
 pub(crate) mod coverage;
-mod debts;
 mod durability;
 mod election_safety;
 mod key_counts;
@@ -38,18 +37,19 @@ mod leader_completeness;
 mod leases;
 mod log_bounds;
 mod log_matching;
+mod lost_entries;
 mod members;
 mod mirror;
-mod overviews;
+mod observe;
 mod ranges;
 mod releases;
+mod shard_maps;
 mod shard_time;
 mod split_lease;
 mod state_machine;
 mod structure;
 mod tolerance;
 mod votes;
-mod watch;
 
 use quorate_proto::PeerMessage;
 use quorate_raft::{Entry, Index, MessageBody, Payload, ReplicaId, Role, Term};
@@ -64,17 +64,17 @@ use abstention::Abstention;
 use append_only::AppendOnly;
 use commit_rule::check_commit;
 use configs::Configs;
-use debts::Debts;
 use durability::Durable;
 use election_safety::ElectionSafety;
 use leader_completeness::LeaderCompleteness;
 use leases::Leases;
 use log_bounds::LogBounds;
 use log_matching::LogMatching;
+use lost_entries::LostEntries;
 use members::Members;
 use mirror::{At, Mirror, Mirrors, hash_of};
-use overviews::Overviews;
 pub(crate) use ranges::Ranges;
+use shard_maps::ShardMaps;
 use shard_time::ShardTime;
 use split_lease::SplitLease;
 use state_machine::StateMachine;
@@ -95,14 +95,14 @@ pub(crate) struct Oracles {
     shard_time: ShardTime,
     leases: Leases,
     durability: Durable,
-    debts: Debts,
+    lost_entries: LostEntries,
     log_bounds: LogBounds,
     members: Members,
     pub(crate) configs: Configs,
     pub(crate) ranges: Ranges,
     split_lease: SplitLease,
     pub(crate) tolerance: Tolerance,
-    overviews: Overviews,
+    shard_maps: ShardMaps,
 }
 
 impl Oracles {
@@ -124,7 +124,7 @@ impl Oracles {
             let committed = self.leader_completeness.committed(at.1, *index);
             *index <= mirror.base() || committed.is_some() && committed == mirror.get(*index)
         };
-        let mut acknowledged = (0..=self.durability.vouched_for(at).0).rev().map(Index);
+        let mut acknowledged = (0..=self.durability.acknowledged_index(at).0).rev().map(Index);
         acknowledged.find(is_committed).unwrap_or_default()
     }
 
@@ -136,7 +136,7 @@ impl Oracles {
         vote: (Term, Option<ReplicaId>),
         entries: impl Iterator<Item = &'a Entry>,
     ) -> Result<(), Violation> {
-        self.debts
+        self.lost_entries
             .seen(at, status.replica, status.last, status.rebuild.is_some())?;
         let base_term = self
             .leader_completeness
@@ -214,7 +214,8 @@ impl Oracles {
                     .get((node, shard))
                     .filter(|m| m.seen_term == message.term)
                 {
-                    self.durability.vouched((node, shard), index.min(mirror.last()));
+                    self.durability
+                        .acknowledged_up_to((node, shard), index.min(mirror.last()));
                 }
                 Ok(())
             }
@@ -305,7 +306,7 @@ impl Oracles {
     ) -> Result<(), Violation> {
         let at = (node, status.shard);
         self.members.seen(at, status.replica)?;
-        self.debts
+        self.lost_entries
             .seen(at, status.replica, status.last, status.rebuild.is_some())?;
         self.split_lease.seen(at, status)?;
         self.mirrors.entry(at).seen_term = status.term;
@@ -354,6 +355,6 @@ impl Oracles {
         self.election_safety.stopped(node);
         self.leases.stopped(node);
         self.log_bounds.excused(node);
-        self.overviews.leads(node, None, 0);
+        self.shard_maps.leads(node, None, 0);
     }
 }

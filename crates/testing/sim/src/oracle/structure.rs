@@ -46,7 +46,7 @@ enum Use {
     Gone,
 }
 
-struct Survey<'a> {
+struct Scan<'a> {
     view: &'a dyn View,
     spaces: Spaces,
     /// The last generation that was given out.
@@ -57,7 +57,7 @@ struct Survey<'a> {
 
 /// Checks a replica's rows. Returns how many collections are stored in several rows.
 pub(super) fn check(view: &dyn View, spaces: Spaces) -> Result<u64, Violation> {
-    let mut survey = Survey {
+    let mut scan = Scan {
         view,
         spaces,
         last: 0,
@@ -67,22 +67,22 @@ pub(super) fn check(view: &dyn View, spaces: Spaces) -> Result<u64, Violation> {
     let (start, end) = spaces.only.unwrap_or((0, SLOTS));
     let [keys, elements, _, marks] = kv::slot_ranges(spaces.data, start, end);
     let space = spaces.sessions;
-    survey.each(kv::generations_range(space), |survey, (row, value)| {
+    scan.each(kv::generations_range(space), |scan, (row, value)| {
         match row.len() {
-            HEADER => survey.last = u64::from_le_bytes(field(value, 0)?),
-            _ => survey.is_converted = field(value, 8)? == [0],
+            HEADER => scan.last = u64::from_le_bytes(field(value, 0)?),
+            _ => scan.is_converted = field(value, 8)? == [0],
         }
         Ok(())
     })?;
-    survey.databases()?;
-    survey.each(marks, Survey::mark)?;
-    survey.each(database_ranges::buried(space), Survey::mark)?;
-    survey.each(keys, Survey::key)?;
-    survey.each(database_ranges::keys(space), Survey::key)?;
-    survey.each(elements, Survey::element)?;
-    survey.each(database_ranges::elements(space), Survey::element)?;
+    scan.databases()?;
+    scan.each(marks, Scan::mark)?;
+    scan.each(database_ranges::buried(space), Scan::mark)?;
+    scan.each(keys, Scan::key)?;
+    scan.each(database_ranges::keys(space), Scan::key)?;
+    scan.each(elements, Scan::element)?;
+    scan.each(database_ranges::elements(space), Scan::element)?;
     let mut spread = 0;
-    for ((_, generation), used) in survey.uses {
+    for ((_, generation), used) in scan.uses {
         if let Use::Collection(counted, found) = used {
             if counted != found {
                 let detail = format!("generation {generation} has {found} rows, not {counted}");
@@ -94,7 +94,7 @@ pub(super) fn check(view: &dyn View, spaces: Spaces) -> Result<u64, Violation> {
     Ok(spread)
 }
 
-impl Survey<'_> {
+impl Scan<'_> {
     fn each(
         &mut self,
         (start, end): (Vec<u8>, Vec<u8>),
@@ -206,8 +206,8 @@ impl Survey<'_> {
         let rows = match kind {
             Kind::List => number(4)?.wrapping_sub(number(3)?),
             Kind::SortedSet => {
-                let renewal_bytes = if number(2)? >> 63 == 1 { 21 } else { 0 };
-                let (entries, rows) = match payload.get(1 + 4 * 8 + renewal_bytes..) {
+                let rehash_bytes = if number(2)? >> 63 == 1 { 21 } else { 0 };
+                let (entries, rows) = match payload.get(1 + 4 * 8 + rehash_bytes..) {
                     Some([254, tree @ ..]) => self.tree(place, number(0)?, tree)?,
                     _ => (0, 0),
                 };

@@ -14,7 +14,7 @@ pub(crate) struct Tolerance {
     /// The `conf_ver` and voters of each shard's newest non-joint configuration.
     voters: BTreeMap<ShardId, (u64, BTreeSet<StoreId>)>,
     /// Shards whose replicas an operator has chosen.
-    wished: BTreeSet<ShardId>,
+    chosen_by_operator: BTreeSet<ShardId>,
     /// Stores that an operator has drained at some time.
     drained: BTreeSet<StoreId>,
     /// Whether an operator has changed the groups.
@@ -28,8 +28,8 @@ fn tolerated(voters: usize) -> usize {
 
 impl Tolerance {
     /// Records that an operator chose a shard's replicas.
-    pub(crate) fn wished(&mut self, shard: ShardId) {
-        self.wished.insert(shard);
+    pub(crate) fn chosen_by_operator(&mut self, shard: ShardId) {
+        self.chosen_by_operator.insert(shard);
     }
 
     /// Records an operator's command to the controller.
@@ -54,15 +54,15 @@ impl Tolerance {
             return Ok(());
         }
         let before = self.voters.insert(shard, (conf_ver, voters.clone()));
-        let Some((_, before)) = before.filter(|_| !self.wished.contains(&shard)) else {
+        let Some((_, before)) = before.filter(|_| !self.chosen_by_operator.contains(&shard)) else {
             return Ok(());
         };
         let (had, has) = (before.len(), voters.len());
-        let is_in_vain = has > had && has < full && tolerated(has) == tolerated(has - 1);
+        let is_useless = has > had && has < full && tolerated(has) == tolerated(has - 1);
         let is_worse =
             tolerated(has) < tolerated(had) || (had, has) == (1, 1) && full > 1 && before != voters;
         let is_asked_for = self.is_regrouped || !before.is_disjoint(&self.drained);
-        if is_in_vain || is_worse && !is_asked_for {
+        if is_useless || is_worse && !is_asked_for {
             let detail = format!(
                 "shard {shard} was on {before:?} and is on {voters:?}; it is to have {full} replicas"
             );
@@ -78,7 +78,7 @@ mod tests {
 
     use super::*;
 
-    fn judge(oracle: &mut Tolerance, steps: &[&[u64]]) -> Result<(), Violation> {
+    fn check_steps(oracle: &mut Tolerance, steps: &[&[u64]]) -> Result<(), Violation> {
         let stores = |of: &[u64]| of.iter().copied().map(StoreId).collect();
         let mut steps = (1..).zip(steps);
         steps.try_for_each(|(conf_ver, of)| oracle.seen(ShardId(1), conf_ver, stores(of), 3))
@@ -86,12 +86,12 @@ mod tests {
 
     #[test]
     fn one_replica_becomes_three_at_once() {
-        let judged = |steps: &[&[u64]]| judge(&mut Tolerance::default(), steps);
-        assert_eq!(judged(&[&[1], &[1, 2, 3], &[1, 2, 4]]), Ok(()));
-        assert!(judged(&[&[1], &[1, 2]]).is_err(), "two have to be there now");
-        assert!(judged(&[&[1], &[2]]).is_err(), "it is as alone there");
-        assert!(judged(&[&[1, 2, 3], &[1, 2]]).is_err());
-        assert_eq!(judged(&[&[1, 2], &[1, 2, 3]]), Ok(()));
+        let check = |steps: &[&[u64]]| check_steps(&mut Tolerance::default(), steps);
+        assert_eq!(check(&[&[1], &[1, 2, 3], &[1, 2, 4]]), Ok(()));
+        assert!(check(&[&[1], &[1, 2]]).is_err(), "two have to be there now");
+        assert!(check(&[&[1], &[2]]).is_err(), "it is as alone there");
+        assert!(check(&[&[1, 2, 3], &[1, 2]]).is_err());
+        assert_eq!(check(&[&[1, 2], &[1, 2, 3]]), Ok(()));
     }
 
     #[test]
@@ -103,21 +103,24 @@ mod tests {
         };
         let mut drained = Tolerance::default();
         drained.asked(&drain(1));
-        assert_eq!(judge(&mut drained, steps), Ok(()));
+        assert_eq!(check_steps(&mut drained, steps), Ok(()));
         let mut another = Tolerance::default();
         another.asked(&drain(4));
-        assert!(judge(&mut another, steps).is_err());
+        assert!(check_steps(&mut another, steps).is_err());
         let mut regrouped = Tolerance::default();
         regrouped.asked(&ControlCommand::Place(PlacementCommand::Rebalance));
-        assert_eq!(judge(&mut regrouped, steps), Ok(()));
+        assert_eq!(check_steps(&mut regrouped, steps), Ok(()));
         let in_vain: &[&[u64]] = &[&[3], &[1, 2]];
         let mut regrouped = Tolerance {
             is_regrouped: true,
             ..Tolerance::default()
         };
-        assert!(judge(&mut regrouped, in_vain).is_err());
-        let mut wished = Tolerance::default();
-        wished.wished(ShardId(1));
-        assert_eq!(judge(&mut wished, &[&[1], &[1, 2], &[2]]), Ok(()));
+        assert!(check_steps(&mut regrouped, in_vain).is_err());
+        let mut chosen_by_operator = Tolerance::default();
+        chosen_by_operator.chosen_by_operator(ShardId(1));
+        assert_eq!(
+            check_steps(&mut chosen_by_operator, &[&[1], &[1, 2], &[2]]),
+            Ok(())
+        );
     }
 }

@@ -50,7 +50,7 @@ pub(super) enum Told {
 }
 
 /// Checks all transactions. Transactions and receipts are identified by their start timestamp.
-pub(super) fn judge(all: &BTreeMap<u64, Record>, receipts: &BTreeSet<u64>) -> Result<(), Violation> {
+pub(super) fn check(all: &BTreeMap<u64, Record>, receipts: &BTreeSet<u64>) -> Result<(), Violation> {
     let committed = committed(all, receipts)?;
     first_committer_wins(&committed)?;
     for record in all.values() {

@@ -10,7 +10,7 @@
 
 mod isolation;
 mod keys;
-mod line;
+mod link;
 mod raw;
 mod splits;
 mod transactions;
@@ -26,7 +26,7 @@ use quorate_store::{ClientOutcome, ClientRequest, Input, ReadFrom, Refusal, Requ
 use crate::cluster::{Cluster, Event, OrderedStep};
 use crate::counts::OrderedCounts;
 use crate::violation::Violation;
-use line::{Line, Wish};
+use link::{Action, SimLink};
 
 /// The first request id of this workload.
 pub(crate) const FIRST: u64 = 1 << 60;
@@ -35,7 +35,7 @@ type Program = Pin<Box<dyn Future<Output = Result<(), Violation>>>>;
 
 /// An executor for the client programs. Each program waits for one thing at a time.
 pub(crate) struct Ordered {
-    line: Line,
+    link: SimLink,
     /// `None` for a program that has ended.
     programs: Vec<Option<Program>>,
     /// The node that has each request, and the program that waits for it.
@@ -46,9 +46,9 @@ pub(crate) struct Ordered {
 impl Ordered {
     pub(crate) fn new(seed: u64, cluster: &mut Cluster) -> Self {
         let plan = cluster.sim.plan.ordered.unwrap_or_default();
-        let line = Line::new(seed, plan, cluster.sim.plan.store.txn_retention_ms);
+        let link = SimLink::new(seed, plan, cluster.sim.plan.store.txn_retention_ms);
         let mut ordered = Self {
-            line: line.clone(),
+            link: link.clone(),
             programs: Vec::new(),
             pending: BTreeMap::new(),
             requests: 0,
@@ -57,13 +57,13 @@ impl Ordered {
             return ordered;
         }
         for _ in 0..plan.clients {
-            ordered.begin(cluster, Box::pin(transactions::client(line.clone())));
+            ordered.begin(cluster, Box::pin(transactions::client(link.clone())));
         }
         for client in 0..2 {
-            ordered.begin(cluster, Box::pin(raw::client(line.clone(), client)));
+            ordered.begin(cluster, Box::pin(raw::client(link.clone(), client)));
         }
-        ordered.begin(cluster, Box::pin(transactions::backups(line.clone())));
-        ordered.begin(cluster, Box::pin(splits::operator(line)));
+        ordered.begin(cluster, Box::pin(transactions::backups(link.clone())));
+        ordered.begin(cluster, Box::pin(splits::operator(link)));
         ordered
     }
 
@@ -75,9 +75,9 @@ impl Ordered {
     }
 
     /// Starts the programs that read all keys and check the history. The other programs must have ended.
-    pub(crate) fn begin_last(&mut self, cluster: &mut Cluster) {
-        self.begin(cluster, Box::pin(transactions::last(self.line.clone())));
-        self.begin(cluster, Box::pin(raw::last(self.line.clone())));
+    pub(crate) fn begin_final_check(&mut self, cluster: &mut Cluster) {
+        self.begin(cluster, Box::pin(transactions::last(self.link.clone())));
+        self.begin(cluster, Box::pin(raw::last(self.link.clone())));
     }
 
     /// Describes the programs that have not ended, if any.
@@ -88,7 +88,7 @@ impl Ordered {
     }
 
     pub(crate) fn counts(&self) -> OrderedCounts {
-        self.line.shared().counts
+        self.link.shared().counts
     }
 
     pub(crate) fn go_on(&mut self, cluster: &mut Cluster, step: OrderedStep) -> Result<(), Violation> {
@@ -112,7 +112,7 @@ impl Ordered {
     ) -> Result<(), Violation> {
         let Some(at) = program else { return Ok(()) };
         {
-            let mut shared = self.line.shared();
+            let mut shared = self.link.shared();
             (shared.now_us, shared.is_healing, shared.outcome) =
                 (cluster.sim.now_us, cluster.sim.is_healing, Some(outcome));
         }
@@ -122,12 +122,12 @@ impl Ordered {
             self.programs[at] = None;
             result?;
         }
-        let wishes = std::mem::take(&mut self.line.shared().wishes);
-        for wish in wishes {
-            match wish {
-                Wish::Sleep { us } => cluster.sim.after(us, Event::Ordered(OrderedStep::Wake(at))),
-                Wish::Ask(body) => self.send(cluster, program, body),
-                Wish::Stray { body, after_us } => cluster
+        let actions = std::mem::take(&mut self.link.shared().actions);
+        for action in actions {
+            match action {
+                Action::Sleep { us } => cluster.sim.after(us, Event::Ordered(OrderedStep::Wake(at))),
+                Action::Ask(body) => self.send(cluster, program, body),
+                Action::Stray { body, after_us } => cluster
                     .sim
                     .after(after_us, Event::Ordered(OrderedStep::Stray(Box::new(body)))),
             }
@@ -138,7 +138,7 @@ impl Ordered {
     /// Sends a request to a random node. If the node is down or too old, the program is told that the request was not
     /// applied.
     fn send(&mut self, cluster: &mut Cluster, program: Option<usize>, body: ForwardBody) {
-        let node = self.line.below(cluster.nodes.len() as u64) as usize;
+        let node = self.link.below(cluster.nodes.len() as u64) as usize;
         let process = cluster.nodes[node].process.as_ref();
         if !process.is_some_and(|process| process.stores().all(|store| store.knows(Feature::OrderedKeys))) {
             if let Some(program) = program {
@@ -168,12 +168,12 @@ impl Ordered {
             body,
             session: None,
             mode: RouteMode::Proxy,
-            read_from: if self.line.one_in(8) {
+            read_from: if self.link.one_in(8) {
                 ReadFrom::Follower
             } else {
                 ReadFrom::Leader
             },
-            timeout_ms: 100 + self.line.below(700) as u32,
+            timeout_ms: 100 + self.link.below(700) as u32,
         };
         self.pending.insert(id, (node, program));
         cluster.input(node, Input::Client(request));

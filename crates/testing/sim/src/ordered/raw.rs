@@ -6,7 +6,7 @@ use quorate_client_core::Error;
 use quorate_client_core::ordered::Raw;
 
 use super::keys::Wanted;
-use super::line::Line;
+use super::link::SimLink;
 use crate::linearizability::{Answer, Budget, Command, Operation, Outcome, Verdict, check_kv};
 use crate::violation::Violation;
 
@@ -14,23 +14,23 @@ const COLUMNS: [&str; 2] = ["default", "lock"];
 
 /// One command of a client.
 struct Call<'a> {
-    line: &'a Line,
+    link: &'a SimLink,
     client: u64,
     column: &'static str,
     invoked: u64,
 }
 
-pub(super) async fn client(line: Line, client: u64) -> Result<(), Violation> {
-    while line.think(line.plan.think_us_max).await {
-        let column = COLUMNS[usize::from(line.one_in(4))];
+pub(super) async fn client(link: SimLink, client: u64) -> Result<(), Violation> {
+    while link.think(link.plan.think_us_max).await {
+        let column = COLUMNS[usize::from(link.one_in(4))];
         let call = Call {
-            line: &line,
+            link: &link,
             client,
             column,
-            invoked: line.now_us(),
+            invoked: link.now_us(),
         };
-        let (key, raw) = (line.any_key(), call.raw());
-        match line.below(6) {
+        let (key, raw) = (link.any_key(), call.raw());
+        match link.below(6) {
             0 | 1 => {
                 let value = format!("{client}:{}", call.invoked);
                 call.record(
@@ -45,24 +45,24 @@ pub(super) async fn client(line: Line, client: u64) -> Result<(), Violation> {
                 raw.delete(&key).await.map(|()| Answer::Done),
             ),
             3 => call.record(&key, Command::Get, raw.get(&key).await.map(Answer::Value)),
-            _ => _ = call.scan(&line.any_range()).await?,
+            _ => _ = call.scan(&link.any_range()).await?,
         }
     }
     Ok(())
 }
 
 /// Reads all keys, and checks the history.
-pub(super) async fn last(line: Line) -> Result<(), Violation> {
+pub(super) async fn last(link: SimLink) -> Result<(), Violation> {
     for column in COLUMNS {
         let call = Call {
-            line: &line,
+            link: &link,
             client: 0,
             column,
-            invoked: line.now_us(),
+            invoked: link.now_us(),
         };
         while !call.scan(&Wanted::all()).await? {}
     }
-    let detail = match check_kv(&line.shared().raw, &Budget::default()) {
+    let detail = match check_kv(&link.shared().raw, &Budget::default()) {
         Verdict::Linearizable => return Ok(()),
         Verdict::NotLinearizable(explanation) => explanation.to_string(),
         Verdict::Unknown(why) => why,
@@ -71,8 +71,8 @@ pub(super) async fn last(line: Line) -> Result<(), Violation> {
 }
 
 impl Call<'_> {
-    fn raw(&self) -> Raw<Line> {
-        Raw::new(self.line.clone()).column(self.column)
+    fn raw(&self) -> Raw<SimLink> {
+        Raw::new(self.link.clone()).column(self.column)
     }
 
     /// Records a scan as reads. Returns whether it was answered.
@@ -101,7 +101,7 @@ impl Call<'_> {
     }
 
     fn record(&self, key: &Bytes, command: Command, result: Result<Answer, Error>) {
-        let mut shared = self.line.shared();
+        let mut shared = self.link.shared();
         let at = shared.now_us;
         shared.counts.raw += u64::from(result.is_ok());
         shared.raw.push(Operation {

@@ -13,7 +13,7 @@ use quorate_proto::{Answer, SafePointCommand, TIMESTAMP_COUNT_BITS};
 
 use super::isolation::{self, Read, Record, Told};
 use super::keys::{KEYS, Wanted};
-use super::line::Line;
+use super::link::SimLink;
 use crate::violation::Violation;
 
 /// The prefix of receipts (see `isolation`). They sort above all other keys and are only read at the end, so their
@@ -22,65 +22,65 @@ const RECEIPTS: &str = "z/";
 
 /// A handle to a transaction's record.
 #[derive(Clone, Copy)]
-struct Notes<'a> {
-    line: &'a Line,
+struct RecordHandle<'a> {
+    link: &'a SimLink,
     start_ts: u64,
 }
 
-pub(super) async fn client(line: Line) -> Result<(), Violation> {
-    while line.think(line.plan.think_us_max).await {
-        match line.below(8) {
-            0 => _ = pessimistic(&line.mortal()).await,
-            1 => read_the_past(&line).await?,
-            _ => optimistic(&line).await?,
+pub(super) async fn client(link: SimLink) -> Result<(), Violation> {
+    while link.think(link.plan.think_us_max).await {
+        match link.below(8) {
+            0 => _ = pessimistic(&link.with_faults()).await,
+            1 => read_the_past(&link).await?,
+            _ => optimistic(&link).await?,
         }
     }
     Ok(())
 }
 
-async fn optimistic(line: &Line) -> Result<(), Violation> {
-    let txn = Txn::new(line.mortal()).lock_ttl(Duration::from_millis(line.plan.lock_ttl_ms));
-    let (begun_us, mut last) = (line.now_us(), None);
-    let work = async |transaction: &mut Transaction<Line>| {
-        let notes = *last.insert(Notes::begin(line, begun_us, transaction.start_ts()));
-        for step in 0..=line.below(6) {
-            notes.any_step(transaction, step).await?;
+async fn optimistic(link: &SimLink) -> Result<(), Violation> {
+    let txn = Txn::new(link.with_faults()).lock_ttl(Duration::from_millis(link.plan.lock_ttl_ms));
+    let (begun_us, mut last) = (link.now_us(), None);
+    let work = async |transaction: &mut Transaction<SimLink>| {
+        let handle = *last.insert(RecordHandle::begin(link, begun_us, transaction.start_ts()));
+        for step in 0..=link.below(6) {
+            handle.any_step(transaction, step).await?;
         }
-        if notes.change(|record| !record.claimed.is_empty()) {
-            transaction.put(notes.receipt(), "");
+        if handle.change(|record| !record.claimed.is_empty()) {
+            transaction.put(handle.receipt(), "");
         }
         Ok(())
     };
     let result = txn.transaction(work).await;
-    let Some(notes) = last else { return Ok(()) };
+    let Some(handle) = last else { return Ok(()) };
     let has_committed = match result {
         Ok(()) => Some(true),
         Err(Error::Unknown {
             reason: Reason::Undecided { transaction, .. },
             ..
-        }) if line.one_in(2) => {
-            line.think(1 + 2_000 * line.retention_ms).await;
-            Txn::new(line.clone()).settle(&transaction).await.ok()
+        }) if link.one_in(2) => {
+            link.think(1 + 2_000 * link.retention_ms).await;
+            Txn::new(link.clone()).settle(&transaction).await.ok()
         }
         Err(error) if error.is_unknown() => None,
-        Err(error) => return notes.failed(&error).await,
+        Err(error) => return handle.failed(&error).await,
     };
-    notes.ended(has_committed);
+    handle.ended(has_committed);
     Ok(())
 }
 
 /// A pessimistic transaction in the style of TiKV's clients, which may prewrite the primary key last. At the first
 /// failure it gives up and leaves its locks behind.
-async fn pessimistic(line: &Line) -> Option<()> {
-    let ask = async |write: OrderedWrite| match line.ask(Effect::Read, &write.into()).await {
+async fn pessimistic(link: &SimLink) -> Option<()> {
+    let ask = async |write: OrderedWrite| match link.ask(Effect::Read, &write.into()).await {
         Ok(Answer::Ordered(answer)) => Some(*answer),
         _ => None,
     };
-    let (txn, begun_us, ttl_ms) = (Txn::new(line.clone()), line.now_us(), line.plan.lock_ttl_ms);
+    let (txn, begun_us, ttl_ms) = (Txn::new(link.clone()), link.now_us(), link.plan.lock_ttl_ms);
     let (start_ts, for_update_ts) = (txn.timestamp().await.ok()?, txn.timestamp().await.ok()?);
-    let notes = Notes::begin(line, begun_us, start_ts);
-    notes.change(|record| record.snapshot_ts = for_update_ts);
-    let mut keys = vec![line.any_key(), line.any_key()];
+    let handle = RecordHandle::begin(link, begun_us, start_ts);
+    handle.change(|record| record.snapshot_ts = for_update_ts);
+    let mut keys = vec![link.any_key(), link.any_key()];
     keys.dedup();
     let (primary, value) = (keys[0].clone(), Bytes::from(start_ts.to_string()));
     for key in &keys {
@@ -100,12 +100,12 @@ async fn pessimistic(line: &Line) -> Option<()> {
             Found::Value(value) => vec![(key.clone(), value.clone())],
             _ => Vec::new(),
         };
-        notes.read(Wanted::key(key), found);
-        notes.wrote(key.clone(), Some(value.clone()));
+        handle.read(Wanted::key(key), found);
+        handle.wrote(key.clone(), Some(value.clone()));
     }
-    keys.push(notes.receipt());
+    keys.push(handle.receipt());
     for key in keys.iter().rev() {
-        let guard = if *key == notes.receipt() {
+        let guard = if *key == handle.receipt() {
             Guard::SinceForUpdate
         } else {
             Guard::Locked
@@ -128,7 +128,7 @@ async fn pessimistic(line: &Line) -> Option<()> {
     }
     let commit_ts = txn.timestamp().await.ok()?;
     // Commit only the primary key. Whoever meets the other locks resolves them.
-    notes.ended(
+    handle.ended(
         match ask(OrderedWrite::Commit {
             start_ts,
             commit_ts,
@@ -149,9 +149,9 @@ async fn pessimistic(line: &Line) -> Option<()> {
 }
 
 /// Reads the snapshot of a recent transaction again, which may be about to be garbage collected.
-async fn read_the_past(line: &Line) -> Result<(), Violation> {
-    let back = line.below(40) as usize;
-    let Some(snapshot_ts) = line
+async fn read_the_past(link: &SimLink) -> Result<(), Violation> {
+    let back = link.below(40) as usize;
+    let Some(snapshot_ts) = link
         .shared()
         .transactions
         .values()
@@ -160,70 +160,70 @@ async fn read_the_past(line: &Line) -> Result<(), Violation> {
     else {
         return Ok(());
     };
-    let notes = Notes::begin(line, 0, snapshot_ts);
-    match notes.read_all().await {
+    let handle = RecordHandle::begin(link, 0, snapshot_ts);
+    match handle.read_all().await {
         Ok(()) => Ok(()),
-        Err(error) => notes.failed(&error).await,
+        Err(error) => handle.failed(&error).await,
     }
 }
 
 /// Holds snapshots for longer than the retention time. Without automatic retention, it also sets the safe point.
-pub(super) async fn backups(line: Line) -> Result<(), Violation> {
-    while line.think(4_000_000).await {
-        let notes = Notes::held(&line).await;
-        line.think(1_000_000).await;
-        set_safe_point(&line).await;
-        line.think(3_000_000).await;
-        notes.read_held().await?;
-        notes.release().await;
-        set_safe_point(&line).await;
+pub(super) async fn backups(link: SimLink) -> Result<(), Violation> {
+    while link.think(4_000_000).await {
+        let handle = RecordHandle::held(&link).await;
+        link.think(1_000_000).await;
+        set_safe_point(&link).await;
+        link.think(3_000_000).await;
+        handle.read_held().await?;
+        handle.release().await;
+        set_safe_point(&link).await;
     }
     Ok(())
 }
 
-async fn set_safe_point(line: &Line) {
-    if line.retention_ms == 0
-        && let Ok(to) = Txn::new(line.clone()).timestamp().await
+async fn set_safe_point(link: &SimLink) {
+    if link.retention_ms == 0
+        && let Ok(to) = Txn::new(link.clone()).timestamp().await
     {
-        line.shared().released_ts = to;
-        _ = line
+        link.shared().released_ts = to;
+        _ = link
             .ask(Effect::Read, &SafePointCommand::Set { to }.into_body())
             .await;
     }
 }
 
 /// Reads all keys and checks all transactions. Then waits until that snapshot is garbage collected too.
-pub(super) async fn last(line: Line) -> Result<(), Violation> {
-    let notes = Notes::held(&line).await;
-    notes.read_held().await?;
-    let snapshot = Txn::new(line.clone()).snapshot(notes.start_ts);
-    let receipts = insist(&line, async || snapshot.range(Range::prefix(RECEIPTS)).await.ok()).await;
+pub(super) async fn last(link: SimLink) -> Result<(), Violation> {
+    let handle = RecordHandle::held(&link).await;
+    handle.read_held().await?;
+    let snapshot = Txn::new(link.clone()).snapshot(handle.start_ts);
+    let receipts = retry(&link, async || snapshot.range(Range::prefix(RECEIPTS)).await.ok()).await;
     let start_ts = |(key, _): &Pair| String::from_utf8_lossy(&key[RECEIPTS.len()..]).parse().ok();
-    isolation::judge(
-        &line.shared().transactions,
+    isolation::check(
+        &link.shared().transactions,
         &receipts.iter().filter_map(start_ts).collect(),
     )?;
-    line.shared().counts.commits += receipts.len() as u64;
+    link.shared().counts.commits += receipts.len() as u64;
     // A delayed request to hold a snapshot may have arrived after its release.
-    let holds = std::mem::take(&mut line.shared().holds);
+    let holds = std::mem::take(&mut link.shared().holds);
     for start_ts in holds {
-        Notes { start_ts, ..notes }.release().await;
+        RecordHandle { start_ts, ..handle }.release().await;
     }
     for key in KEYS {
         while !snapshot.get(key).await.is_err_and(|error| is_too_old(&error)) {
-            set_safe_point(&line).await;
-            line.think(500_000).await;
+            set_safe_point(&link).await;
+            link.think(500_000).await;
         }
     }
     Ok(())
 }
 
-async fn insist<T>(line: &Line, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
+async fn retry<T>(link: &SimLink, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
     loop {
         if let Some(result) = attempt().await {
             return result;
         }
-        line.think(100_000).await;
+        link.think(100_000).await;
     }
 }
 
@@ -231,57 +231,57 @@ fn is_too_old(error: &Error) -> bool {
     matches!(error, Error::Refused(refusal) if refusal.code() == "TOOOLD")
 }
 
-impl<'a> Notes<'a> {
-    fn begin(line: &'a Line, begun_us: u64, start_ts: u64) -> Self {
+impl<'a> RecordHandle<'a> {
+    fn begin(link: &'a SimLink, begun_us: u64, start_ts: u64) -> Self {
         let record = Record {
             begun_us,
             snapshot_ts: start_ts,
             ..Record::default()
         };
-        line.shared().transactions.entry(start_ts).or_insert(record);
-        Self { line, start_ts }
+        link.shared().transactions.entry(start_ts).or_insert(record);
+        Self { link, start_ts }
     }
 
     /// Takes a new snapshot and holds it until `release`.
-    async fn held(line: &'a Line) -> Self {
-        let (txn, begun_us) = (Txn::new(line.clone()), line.now_us());
+    async fn held(link: &'a SimLink) -> Self {
+        let (txn, begun_us) = (Txn::new(link.clone()), link.now_us());
         loop {
-            let start_ts = insist(line, async || txn.timestamp().await.ok()).await;
-            line.shared().holds.push(start_ts);
-            if insist(line, async || {
+            let start_ts = retry(link, async || txn.timestamp().await.ok()).await;
+            link.shared().holds.push(start_ts);
+            if retry(link, async || {
                 txn.hold(&start_ts.to_string(), start_ts, Duration::MAX)
                     .await
                     .ok()
             })
             .await
             {
-                return Self::begin(line, begun_us, start_ts);
+                return Self::begin(link, begun_us, start_ts);
             }
         }
     }
 
     async fn release(self) {
-        let (txn, name) = (Txn::new(self.line.clone()), self.start_ts.to_string());
-        insist(self.line, async || txn.hold(&name, 0, Duration::ZERO).await.ok()).await;
+        let (txn, name) = (Txn::new(self.link.clone()), self.start_ts.to_string());
+        retry(self.link, async || txn.hold(&name, 0, Duration::ZERO).await.ok()).await;
     }
 
     fn change<T>(self, change: impl FnOnce(&mut Record) -> T) -> T {
-        change(self.line.shared().transactions.entry(self.start_ts).or_default())
+        change(self.link.shared().transactions.entry(self.start_ts).or_default())
     }
 
     fn receipt(self) -> Bytes {
         format!("{RECEIPTS}{}", self.start_ts).into()
     }
 
-    async fn any_step(self, transaction: &mut Transaction<Line>, step: u64) -> Result<(), Error> {
-        let key = self.line.any_key();
-        match self.line.below(12) {
+    async fn any_step(self, transaction: &mut Transaction<SimLink>, step: u64) -> Result<(), Error> {
+        let key = self.link.any_key();
+        match self.link.below(12) {
             0..3 => {
                 let found = transaction.get(&key).await?;
                 self.read(Wanted::key(&key), Vec::from_iter(found.map(|value| (key, value))));
             }
             3..6 => {
-                let wanted = self.line.any_range();
+                let wanted = self.link.any_range();
                 self.read(wanted.clone(), transaction.range(wanted.range()).await?);
             }
             6 => {
@@ -295,7 +295,7 @@ impl<'a> Notes<'a> {
             _ => {
                 // Long values have rows of their own.
                 let value =
-                    format!("{}.{step} ", self.start_ts).repeat(if self.line.one_in(8) { 16 } else { 1 });
+                    format!("{}.{step} ", self.start_ts).repeat(if self.link.one_in(8) { 16 } else { 1 });
                 transaction.put(&key, &value);
                 self.wrote(key, Some(value.into()));
             }
@@ -304,7 +304,7 @@ impl<'a> Notes<'a> {
     }
 
     fn read(self, wanted: Wanted, found: Vec<Pair>) {
-        self.line.shared().counts.reads += 1;
+        self.link.shared().counts.reads += 1;
         self.change(|record| {
             record.reads.push(Read {
                 wanted,
@@ -317,7 +317,7 @@ impl<'a> Notes<'a> {
     /// Reads the snapshot, without the transaction's writes.
     async fn read_all(self) -> Result<(), Error> {
         let (wanted, own) = (Wanted::all(), isolation::Writes::new());
-        let found = Txn::new(self.line.clone())
+        let found = Txn::new(self.link.clone())
             .snapshot(self.start_ts)
             .range(wanted.range())
             .await?;
@@ -345,10 +345,10 @@ impl<'a> Notes<'a> {
     }
 
     fn ended(self, has_committed: Option<bool>) {
-        self.line.shared().counts.unknown += u64::from(has_committed.is_none());
+        self.link.shared().counts.unknown += u64::from(has_committed.is_none());
         let told = match has_committed {
             Some(true) => Told::Committed {
-                at_us: self.line.now_us(),
+                at_us: self.link.now_us(),
             },
             Some(false) => Told::NotApplied,
             None => Told::Unknown,
@@ -358,15 +358,15 @@ impl<'a> Notes<'a> {
 
     /// Checks an error that aborted the transaction. A refusal is only allowed for a snapshot older than the retention.
     async fn failed(self, error: &Error) -> Result<(), Violation> {
-        let line = self.line;
+        let link = self.link;
         if !matches!(error, Error::Refused(_)) {
             return Ok(());
         }
-        let Ok(now_ts) = Txn::new(line.clone()).timestamp().await else {
+        let Ok(now_ts) = Txn::new(link.clone()).timestamp().await else {
             return Ok(());
         };
-        let kept_from = match line.retention_ms {
-            0 => line.shared().released_ts,
+        let kept_from = match link.retention_ms {
+            0 => link.shared().released_ts,
             retention_ms => now_ts - (retention_ms << TIMESTAMP_COUNT_BITS),
         };
         if self.start_ts >= kept_from || !is_too_old(error) {
@@ -376,7 +376,7 @@ impl<'a> Notes<'a> {
                 detail,
             ));
         }
-        line.shared().counts.too_old += 1;
+        link.shared().counts.too_old += 1;
         Ok(())
     }
 }

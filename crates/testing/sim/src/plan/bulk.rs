@@ -37,7 +37,7 @@ impl BulkPlan {
         // Sending the largest value takes up to a third of an election timeout, and so does writing it.
         let slowest = value_bytes * 3_000 / store.election_timeout_us();
         let bytes_per_ms = slowest.max(1) * rng.range_log(1, 20);
-        let room = rng.range_log(30_000, 600_000);
+        let spare_bytes = rng.range_log(30_000, 600_000);
         let mut plan = Self::default();
         if uses(Fault::LargeValues) {
             plan.value_bytes = value_bytes;
@@ -52,7 +52,7 @@ impl BulkPlan {
             store.low_space_bytes = LOW_SPACE_BYTES;
             // The log's directory takes at most twice its bounds and some segments (docs/operations.md).
             let log_bytes = 2 * store.log_retention_store_bytes + SEGMENTS * log.segment_bytes;
-            plan.disk_bytes = LOW_SPACE_BYTES + log_bytes + room;
+            plan.disk_bytes = LOW_SPACE_BYTES + log_bytes + spare_bytes;
         }
         plan
     }

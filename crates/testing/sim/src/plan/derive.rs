@@ -23,8 +23,8 @@ impl Plan {
     /// Derives the plan of a seed. Fixing a value in `options` does not change the other random draws.
     #[must_use]
     pub fn derive(seed: u64, profile: Profile, options: &Options) -> Self {
-        let (mut rng, mut apart) = (Rng::new(seed ^ 0xC0FF_EE00), Rng::new(seed ^ 0x4D45_4D42));
-        let (rng, apart) = (&mut rng, &mut apart);
+        let (mut rng, mut extra_rng) = (Rng::new(seed ^ 0xC0FF_EE00), Rng::new(seed ^ 0x4D45_4D42));
+        let (rng, extra_rng) = (&mut rng, &mut extra_rng);
         let is_full = options.size == Size::Full;
         let workloads = Workloads::draw(seed, profile);
         let nodes = *rng.pick(sizes(profile, is_full));
@@ -48,7 +48,7 @@ impl Plan {
         let (spares, placing) = placing(seed, profile);
         let is_placed = spares > 0;
         let mut faults = faults_of(profile, store.leases, rng);
-        faults.extend(operations_of(profile, workloads, placing, apart));
+        faults.extend(operations_of(profile, workloads, placing, extra_rng));
         // Rot may hit several nodes, which is only a minority of each shard while no shard moves. `add_damage` covers
         // moving shards.
         if faults.iter().any(|(fault, _)| fault.moves()) {
@@ -65,7 +65,7 @@ impl Plan {
         // The log sets 1 MiB aside for each large batch. If small batches counted as large, four would use up the reserve of
         // a small disk.
         disk.large_batch_bytes.take_if(|_| bulk.disk_bytes > 0);
-        let mut load = load_plan(is_full, rng, apart);
+        let mut load = load_plan(is_full, rng, extra_rng);
         let (fault_ms, fault_gap_us) = if is_full {
             (rng.range(60_000, 70_000), rng.range_log(200_000, 5_000_000))
         } else {
@@ -77,26 +77,27 @@ impl Plan {
         load.burst = (again / (strikes * load.clients)).clamp(1, 16);
         load.break_ppm = if uses(Fault::BreakLink) { 20_000 } else { 0 };
         load.clients = options.clients.unwrap_or(u64::MAX).min(load.clients);
-        load.change_users_us_max = (profile == Profile::Users).then(|| apart.range_log(100_000, 4_000_000));
+        load.change_users_us_max =
+            (profile == Profile::Users).then(|| extra_rng.range_log(100_000, 4_000_000));
         if profile == Profile::Followers {
             (load.keys, load.read_percent, load.follower_percent) =
-                (1, apart.range(50, 80), apart.range(50, 90));
+                (1, extra_rng.range(50, 80), extra_rng.range(50, 90));
         } else if workloads.follower_reads {
-            load.follower_percent = apart.range(20, 90);
+            load.follower_percent = extra_rng.range(20, 90);
         }
         let queues = (workloads.queues && load.clients > 0).then(|| queue_plan(seed, profile, is_full));
         if queues.is_some() {
             // With a limit of two requests, two blocked clients would starve all others.
             store.requests_max = store.requests_max.max(1_000);
         }
-        let ordered = (workloads.ordered && load.clients > 0).then(|| ordered_plan(apart));
+        let ordered = (workloads.ordered && load.clients > 0).then(|| ordered_plan(extra_rng));
         if ordered.is_some() {
             store.requests_max = store.requests_max.max(1_000);
-            store.txn_retention_ms = *apart.pick(&[0, 300, 1_000, 2_000]);
+            store.txn_retention_ms = *extra_rng.pick(&[0, 300, 1_000, 2_000]);
             // Snapshot reads, like all lease reads, are only guaranteed while clocks stay within the drift bound.
             store.leases &= !uses(Fault::BadClock) && !uses(Fault::PausedMachine);
         }
-        let has_lulls = profile != Profile::Calm && (1..=3).contains(&store.sleep_after_ticks);
+        let has_idle_periods = profile != Profile::Calm && (1..=3).contains(&store.sleep_after_ticks);
         let is_whole = is_full && options.is_whole();
         let mut plan = Self {
             nodes,
@@ -138,10 +139,10 @@ impl Plan {
             upgrade: None,
             round_us: None,
             job_us: None,
-            has_lulls,
+            has_idle_periods,
         };
         plan.add_damage(seed, profile, options);
-        if has_lulls {
+        if has_idle_periods {
             // Keep the number of operations despite the idle periods.
             plan.load.think_us_max = plan.load.think_us_max * 2 / 3;
         }
@@ -149,7 +150,7 @@ impl Plan {
             plan.condense(options);
         }
         if workloads.transactions {
-            plan.load_with_transactions(options, apart);
+            plan.load_with_transactions(options, extra_rng);
         }
         plan.upgrade = UpgradePlan::derive(seed, &plan).filter(|_| plan.uses(Fault::Upgrade));
         if matches!(profile, Profile::Everything | Profile::Transactions) && seed % 2 == 1 {
@@ -211,7 +212,7 @@ impl Plan {
         self.faults.push((Fault::MidBatch, others / 2));
         self.store.requests_max = self.store.requests_max.max(1_000);
         // Lease reads are only guaranteed while clocks stay within the drift bound.
-        self.store.leases &= !self.leases_may_lie();
+        self.store.leases &= !self.lease_reads_may_be_stale();
     }
 }
 
@@ -393,44 +394,44 @@ fn operations_of(
     profile: Profile,
     workloads: Workloads,
     placing: Vec<(Fault, u64)>,
-    apart: &mut Rng,
+    extra_rng: &mut Rng,
 ) -> Vec<(Fault, u64)> {
     let mut used = Vec::new();
     match profile {
         // The clients of ordered keys request splits themselves.
-        _ if workloads.ordered => used.extend([(Fault::Split, 1), (Fault::Members, apart.range(2, 8))]),
+        _ if workloads.ordered => used.extend([(Fault::Split, 1), (Fault::Members, extra_rng.range(2, 8))]),
         Profile::Users => used.push((Fault::Members, 2)),
         Profile::Moves => used.push((Fault::Members, 12)),
         Profile::Everything => {
-            if apart.one_in(2) {
-                used.push((Fault::Members, apart.range(2, 8)));
+            if extra_rng.one_in(2) {
+                used.push((Fault::Members, extra_rng.range(2, 8)));
             }
-            if apart.one_in(3) {
-                used.push((Fault::Split, apart.range(2, 8)));
+            if extra_rng.one_in(3) {
+                used.push((Fault::Split, extra_rng.range(2, 8)));
             }
         }
         // These seeds have no moves, so that their disks may rot.
-        Profile::Transactions if apart.one_in(4) => {}
+        Profile::Transactions if extra_rng.one_in(4) => {}
         Profile::Queues | Profile::Transactions => used.extend([
-            (Fault::Split, apart.range(2, 8)),
-            (Fault::Members, apart.range(2, 8)),
+            (Fault::Split, extra_rng.range(2, 8)),
+            (Fault::Members, extra_rng.range(2, 8)),
         ]),
         Profile::Followers => used.extend([(Fault::Split, 2), (Fault::Members, 2)]),
         Profile::Splits => {
-            used.push((Fault::Split, apart.range(4, 12)));
-            if apart.one_in(2) {
-                used.push((Fault::Members, apart.range(2, 8)));
+            used.push((Fault::Split, extra_rng.range(4, 12)));
+            if extra_rng.one_in(2) {
+                used.push((Fault::Members, extra_rng.range(2, 8)));
             }
         }
         _ => {}
     }
     used.extend(placing);
     if profile == Profile::Placement {
-        if apart.one_in(2) {
-            used.push((Fault::Split, apart.range(2, 6)));
+        if extra_rng.one_in(2) {
+            used.push((Fault::Split, extra_rng.range(2, 6)));
         }
-        if apart.one_in(4) {
-            used.push((Fault::Members, apart.range(1, 4)));
+        if extra_rng.one_in(4) {
+            used.push((Fault::Members, extra_rng.range(1, 4)));
         }
     }
     used
@@ -493,7 +494,7 @@ fn disk_plan(seed: u64, profile: Profile, rng: &mut Rng) -> DiskPlan {
     }
 }
 
-fn load_plan(is_full: bool, rng: &mut Rng, apart: &mut Rng) -> LoadPlan {
+fn load_plan(is_full: bool, rng: &mut Rng, extra_rng: &mut Rng) -> LoadPlan {
     let timeout_ms_min = rng.range_log(20, 500) as u32;
     let clients = if is_full {
         rng.range(4, 12)
@@ -512,7 +513,7 @@ fn load_plan(is_full: bool, rng: &mut Rng, apart: &mut Rng) -> LoadPlan {
         timeout_ms_max: timeout_ms_min + rng.range_log(100, 3_000) as u32,
         break_ppm: 0,
         burst: 0,
-        take_ids_us_max: Some(apart.range_log(100_000, 3_000_000)),
+        take_ids_us_max: Some(extra_rng.range_log(100_000, 3_000_000)),
         change_users_us_max: None,
     }
 }

@@ -210,7 +210,7 @@ pub struct Plan {
     /// A fixed duration for every background job, in virtual microseconds. `None` for random durations.
     pub job_us: Option<u64>,
     /// Whether the key-value clients have common idle periods, so that shards hibernate.
-    pub has_lulls: bool,
+    pub has_idle_periods: bool,
     /// The length of the safety phase, in virtual microseconds.
     pub fault_us: u64,
     /// Average virtual microseconds between two faults.
@@ -233,10 +233,10 @@ pub struct Plan {
 
 impl Plan {
     /// The microseconds left of the current idle period, if any. The last 30 of every 100 ticks are idle.
-    pub(crate) fn lull_left_us(&self, now_us: u64) -> Option<u64> {
+    pub(crate) fn idle_left_us(&self, now_us: u64) -> Option<u64> {
         let period_us = 100 * self.store.tick_us;
         let left_us = period_us - now_us % period_us;
-        (self.has_lulls && left_us <= 30 * self.store.tick_us).then_some(left_us)
+        (self.has_idle_periods && left_us <= 30 * self.store.tick_us).then_some(left_us)
     }
 
     /// The settings of a node's store.
@@ -283,7 +283,7 @@ impl Plan {
     /// Whether lease reads may be stale, because clocks may exceed the drift bound or freeze unnoticed. All other
     /// guarantees must still hold.
     #[must_use]
-    pub fn leases_may_lie(&self) -> bool {
+    pub fn lease_reads_may_be_stale(&self) -> bool {
         self.store.leases && (self.uses(Fault::BadClock) || self.uses(Fault::PausedMachine))
     }
 }

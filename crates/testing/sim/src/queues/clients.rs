@@ -8,9 +8,9 @@ use quorate_request::session_id;
 use quorate_store::kv::{self, KeyEvents};
 use quorate_store::{ClientOutcome, Input, Refusal};
 
-use super::jobs::{self, CHANNEL, Drafts, Part, Place, Source, Step};
-use super::model::leaves;
-use super::tickets::{Commands, FIRST, Tickets};
+use super::jobs::{self, CHANNEL, JobGenerator, KeyGroup, Part, Source, Step};
+use super::model::flatten_reply;
+use super::sent::{Commands, FIRST, SentCommands};
 use crate::cluster::{Cluster, Event, QueueStep, Ticket, WALL_START_MS};
 use crate::plan::QueuePlan;
 use crate::rng::{Rng, mix};
@@ -22,7 +22,7 @@ const DATABASE: u8 = 3;
 /// One client operation, across all its attempts.
 #[derive(Debug)]
 pub(super) struct Job {
-    pub(super) place: usize,
+    pub(super) group: usize,
     pub(super) parts: Vec<Part>,
     pub(super) sent_us: u64,
     /// The connection of the last attempt.
@@ -56,9 +56,9 @@ struct Client {
 
 pub(super) struct Clients {
     pub(super) rng: Rng,
-    pub(super) places: Vec<Place>,
+    pub(super) groups: Vec<KeyGroup>,
     pub(super) jobs: Vec<Job>,
-    pub(super) drafts: Drafts,
+    pub(super) generator: JobGenerator,
     plan: QueuePlan,
     clients: Vec<Client>,
     attempts: BTreeMap<Ticket, usize>,
@@ -86,12 +86,12 @@ pub(super) fn subscribe(cluster: &mut Cluster, node: usize, count: u32) {
 impl Clients {
     pub(super) fn new(seed: u64, plan: QueuePlan, cluster: &mut Cluster) -> Self {
         let mut rng = Rng::new(mix(seed, FIRST));
-        let mut place = |database| Place {
+        let mut group = |database| KeyGroup {
             tag: format!("jobs{}", rng.below(10_000)),
             database,
         };
-        let mut places = vec![place(DATABASE), place(0), place(0)];
-        places.dedup_by_key(|place| (place.database, kv::slot_of(place.tag.as_bytes())));
+        let mut groups = vec![group(DATABASE), group(0), group(0)];
+        groups.dedup_by_key(|group| (group.database, kv::slot_of(group.tag.as_bytes())));
         let clients = (0..plan.producers + plan.workers).map(|client| {
             cluster.sim.after(
                 rng.below(plan.think_us_max),
@@ -108,9 +108,9 @@ impl Clients {
         Self {
             clients: clients.collect(),
             rng,
-            places,
+            groups,
             jobs: Vec::new(),
-            drafts: Drafts::default(),
+            generator: JobGenerator::default(),
             plan,
             attempts: BTreeMap::new(),
             connections: 0,
@@ -118,7 +118,7 @@ impl Clients {
         }
     }
 
-    pub(super) fn go_on(&mut self, cluster: &mut Cluster, tickets: &mut Tickets, step: QueueStep) {
+    pub(super) fn go_on(&mut self, cluster: &mut Cluster, tickets: &mut SentCommands, step: QueueStep) {
         let node = self.rng.below(cluster.nodes.len() as u64) as usize;
         let is_ready = has_queues(cluster, node);
         match step {
@@ -135,14 +135,14 @@ impl Clients {
             }
             QueueStep::Cut(ticket) if tickets.outcome(ticket).is_some() => {}
             QueueStep::Cut(ticket) => match self.rng.below(4) {
-                0 => Tickets::unblock(cluster, ticket),
+                0 => SentCommands::unblock(cluster, ticket),
                 1 if !cluster.sim.is_healing => tickets.vanish(cluster, ticket),
                 _ => tickets.hang_up(cluster, ticket),
             },
         }
     }
 
-    fn next(&mut self, cluster: &mut Cluster, tickets: &mut Tickets, client: usize, node: usize) {
+    fn next(&mut self, cluster: &mut Cluster, tickets: &mut SentCommands, client: usize, node: usize) {
         let (rng, state) = (&mut self.rng, &mut self.clients[client]);
         // Most nodes should have subscribers most of the time, or the order of messages would rarely be checked.
         if rng.one_in(8) {
@@ -151,10 +151,10 @@ impl Clients {
         // Most clients use the same key group at a time, so that scripts are batched and several clients block on one
         // key.
         let busiest = cluster.sim.now_us / 2_000_000;
-        let place = if rng.one_in(4) { rng.next_u64() } else { busiest };
-        let mut place = (place % self.places.len() as u64) as usize;
+        let group = if rng.one_in(4) { rng.next_u64() } else { busiest };
+        let mut group = (group % self.groups.len() as u64) as usize;
         let batch = if let Some((of, id)) = state.unacknowledged.take() {
-            place = of;
+            group = of;
             vec![vec![Part::Plain(Step::Acknowledge(id))]]
         } else if state.is_worker {
             let source = *rng.pick(&[
@@ -178,7 +178,7 @@ impl Clients {
                     batch.push(jobs::look());
                 } else {
                     // A write that equals an earlier one would be sent on a connection of its own.
-                    let write = Some(self.drafts.write(rng)).filter(|write| !batch.contains(write));
+                    let write = Some(self.generator.write(rng)).filter(|write| !batch.contains(write));
                     batch.extend(write);
                 }
             }
@@ -196,7 +196,7 @@ impl Clients {
         state.open = batch.len();
         self.connections += 1;
         for (at, parts) in (0..).zip(batch) {
-            let job = self.add(cluster, place, parts);
+            let job = self.add(cluster, group, parts);
             self.jobs[job].client = Some(client);
             self.jobs[job].session = first.map(|(client, lowest)| Session {
                 client,
@@ -208,10 +208,10 @@ impl Clients {
         }
     }
 
-    fn add(&mut self, cluster: &Cluster, place: usize, parts: Vec<Part>) -> usize {
+    fn add(&mut self, cluster: &Cluster, group: usize, parts: Vec<Part>) -> usize {
         self.open += 1;
         self.jobs.push(Job {
-            place,
+            group,
             parts,
             sent_us: cluster.sim.now_us,
             connection: 0,
@@ -228,25 +228,31 @@ impl Clients {
     pub(super) fn once(
         &mut self,
         cluster: &mut Cluster,
-        tickets: &mut Tickets,
-        (node, place): (usize, usize),
+        tickets: &mut SentCommands,
+        (node, group): (usize, usize),
         parts: Vec<Part>,
     ) -> Ticket {
         self.connections += 1;
-        let job = self.add(cluster, place, parts);
+        let job = self.add(cluster, group, parts);
         self.attempt(cluster, tickets, job, node)
     }
 
-    fn attempt(&mut self, cluster: &mut Cluster, tickets: &mut Tickets, at: usize, node: usize) -> Ticket {
+    fn attempt(
+        &mut self,
+        cluster: &mut Cluster,
+        tickets: &mut SentCommands,
+        at: usize,
+        node: usize,
+    ) -> Ticket {
         let job = &mut self.jobs[at];
         job.attempts += 1;
         job.connection = self.connections;
-        let place = &self.places[job.place];
+        let group = &self.groups[job.group];
         let is_calm = cluster.sim.is_healing;
         let commands = Commands {
             connection: job.connection,
-            database: place.database,
-            run: place.run(at, &job.parts),
+            database: group.database,
+            run: group.run(at, &job.parts),
             session: job.session,
             timeout_ms: if is_calm {
                 2_000
@@ -258,7 +264,7 @@ impl Clients {
         let ticket = tickets.send(cluster, node, commands);
         self.attempts.insert(ticket, at);
         if job.client.is_some() && is_calm {
-            Tickets::unblock(cluster, ticket);
+            SentCommands::unblock(cluster, ticket);
         } else if job.client.is_some() && (is_endless || self.rng.one_in(6)) {
             let least_us = if is_endless { 10_000 } else { 100 };
             let after_us = self.rng.range_log(least_us, 400 * least_us);
@@ -313,7 +319,7 @@ impl Clients {
         if let ([Part::Plain(Step::Await(Source::Stream, _))], Some((_, answer))) =
             (&job.parts[..], &job.answer)
         {
-            state.unacknowledged = leaves(answer).into_iter().nth(1).map(|id| (job.place, id));
+            state.unacknowledged = flatten_reply(answer).into_iter().nth(1).map(|id| (job.group, id));
         }
         state.open -= 1;
         if state.open == 0 {

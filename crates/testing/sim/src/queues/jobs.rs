@@ -4,9 +4,9 @@
 use bytes::Bytes;
 use quorate_proto::Run;
 
-use super::tickets::Commands;
+use super::sent::Commands;
+use crate::checker::PADDING;
 use crate::cluster::is_logged_whole;
-use crate::judge::PADDING;
 use crate::rng::Rng;
 
 /// All messages go to this channel.
@@ -32,7 +32,7 @@ return replies";
 
 /// Keys that are used together: one hash tag in one database.
 #[derive(Clone, Debug)]
-pub(super) struct Place {
+pub(super) struct KeyGroup {
     pub(super) tag: String,
     pub(super) database: u8,
 }
@@ -98,7 +98,7 @@ pub(super) enum Part {
     Script(Vec<Step>, End),
 }
 
-impl Place {
+impl KeyGroup {
     fn key(&self, name: impl std::fmt::Display) -> String {
         format!("{{{}}}{name}", self.tag)
     }
@@ -203,13 +203,13 @@ pub(super) fn look() -> Vec<Part> {
 
 /// A generator of random jobs.
 #[derive(Default)]
-pub(super) struct Drafts {
+pub(super) struct JobGenerator {
     tokens: u64,
     /// The token of the newest expiring key.
     lease: u64,
 }
 
-impl Drafts {
+impl JobGenerator {
     pub(super) fn token(&mut self) -> u64 {
         self.tokens += 1;
         self.tokens

@@ -60,7 +60,7 @@ pub(super) struct Publisher {
     pub(super) sent_us: u64,
     pub(super) answered_us: u64,
     /// The key group of the command, if any. `order` is the message's position among that group's messages.
-    pub(super) place: Option<usize>,
+    pub(super) group: Option<usize>,
     pub(super) order: (usize, usize),
 }
 
@@ -247,14 +247,14 @@ impl Messages {
 
     /// Checks that no message arrives after one whose command was sent after its own was answered, or ran later on the
     /// same keys (E9).
-    fn judge_order(&self, publishers: &BTreeMap<u64, Publisher>) -> Result<(), Violation> {
+    fn check_order(&self, publishers: &BTreeMap<u64, Publisher>) -> Result<(), Violation> {
         for (node, got) in &self.subscriptions {
             let mut last_sent: Option<(u64, &Publisher)> = None;
             let mut last_at: BTreeMap<usize, (u64, &Publisher)> = BTreeMap::new();
             let known = tokens(got).filter_map(|token| Some((token, publishers.get(&token)?)));
             for (token, own) in known.filter(|(_, own)| own.sent_us > self.unordered_us) {
                 let sent_later = last_sent.filter(|(_, other)| own.answered_us < other.sent_us);
-                let on_same_keys = own.place.and_then(|place| last_at.insert(place, (token, own)));
+                let on_same_keys = own.group.and_then(|group| last_at.insert(group, (token, own)));
                 if let Some(ahead) = sent_later.or(on_same_keys.filter(|(_, other)| own.order < other.order))
                 {
                     let detail = format!("at node {}, {:?} comes behind {ahead:?}", node + 1, (token, own));
@@ -269,7 +269,7 @@ impl Messages {
     }
 
     /// Compares the deliveries with the logs. Returns the numbers of delivered entries and of expired keys.
-    pub(super) fn judge(&self, committed: &Committed) -> Result<(u64, u64), Violation> {
+    pub(super) fn check(&self, committed: &Committed) -> Result<(u64, u64), Violation> {
         for (at, (delivered_us, messages)) in &self.delivered {
             let found = committed.messages.get(at);
             if !found.is_some_and(|(applied_us, own)| applied_us <= delivered_us && own == messages) {
@@ -299,7 +299,7 @@ impl Messages {
                 detail,
             ));
         }
-        self.judge_order(&committed.publishers)?;
+        self.check_order(&committed.publishers)?;
         Ok((self.delivered.len() as u64, self.expired.len() as u64))
     }
 }
@@ -325,10 +325,10 @@ mod tests {
 
     #[test]
     fn a_message_behind_that_of_a_later_command_is_seen_within_one_connection() {
-        let publisher = |sent_us, answered_us, place, version| Publisher {
+        let publisher = |sent_us, answered_us, group, version| Publisher {
             sent_us,
             answered_us,
-            place: Some(place),
+            group: Some(group),
             order: (version, 0),
         };
         let publishers = BTreeMap::from([
@@ -353,7 +353,7 @@ mod tests {
                 ..Messages::default()
             };
             assert_eq!(
-                messages.judge_order(&publishers).is_ok(),
+                messages.check_order(&publishers).is_ok(),
                 is_right,
                 "{connections:?}"
             );
@@ -370,12 +370,12 @@ mod tests {
         assert_eq!(broken(messages.deliver(70, 1, published(3, 6))), Some(ONCE));
         assert_eq!(broken(messages.deliver(70, 2, published(4, 8))), Some(COMMITTED));
         let mut committed = Committed::default();
-        assert!(messages.judge(&committed).is_err());
+        assert!(messages.check(&committed).is_err());
         for (applied_us, is_right) in [(51, false), (50, true)] {
             committed
                 .messages
                 .insert((ShardId(1), Index(4)), (applied_us, vec![7]));
-            assert_eq!(messages.judge(&committed).is_ok(), is_right);
+            assert_eq!(messages.check(&committed).is_ok(), is_right);
         }
     }
 }

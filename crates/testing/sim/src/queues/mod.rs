@@ -9,27 +9,27 @@
 //! | `messages` | the checker for pub/sub |
 //! | `liveness` | the checks of the liveness phase |
 
+mod checker;
 mod clients;
 mod jobs;
-mod judge;
-mod last;
+mod liveness;
 mod messages;
 mod model;
-mod tickets;
+mod sent;
 
+use crate::checker::Witness;
 use crate::cluster::{Cluster, QueueStep, Turn};
 use crate::counts::QueueCounts;
-use crate::judge::Witness;
 use crate::violation::Violation;
 
 use clients::Clients;
 use messages::Messages;
-pub use tickets::Commands;
-pub(crate) use tickets::FIRST;
-use tickets::Tickets;
+pub use sent::Commands;
+pub(crate) use sent::FIRST;
+use sent::SentCommands;
 
 pub(crate) struct Queues {
-    pub(crate) tickets: Tickets,
+    pub(crate) tickets: SentCommands,
     pub(crate) messages: Messages,
     /// The random clients, if the plan has this workload.
     clients: Option<Clients>,
@@ -39,7 +39,7 @@ impl Queues {
     pub(crate) fn new(seed: u64, cluster: &mut Cluster) -> Self {
         let plan = cluster.sim.plan.queues;
         Self {
-            tickets: Tickets::default(),
+            tickets: SentCommands::default(),
             messages: Messages::default(),
             clients: plan.map(|plan| Clients::new(seed, plan, cluster)),
         }
@@ -52,7 +52,7 @@ impl Queues {
     }
 
     /// Tells the clients which of their commands have ended.
-    pub(crate) fn hand_on(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
+    pub(crate) fn propagate(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
         for ticket in std::mem::take(&mut self.tickets.ended) {
             if let (Some(clients), Some(outcome)) = (&mut self.clients, self.tickets.outcome(ticket)) {
                 clients.ended(cluster, ticket, outcome)?;
@@ -97,8 +97,8 @@ impl Queues {
             return Ok(QueueCounts::default());
         };
         let log = witness.logged().map_err(Violation::unreadable)?;
-        let (counts, committed) = judge::judge(&clients.places, &clients.jobs, &log, stale_reads)?;
-        let (messages, expired) = self.messages.judge(&committed)?;
+        let (counts, committed) = checker::check(&clients.groups, &clients.jobs, &log, stale_reads)?;
+        let (messages, expired) = self.messages.check(&committed)?;
         Ok(QueueCounts {
             messages,
             expired,

@@ -5,14 +5,14 @@ use std::collections::{BTreeSet, VecDeque};
 
 use quorate_proto::{Answer, Token, double};
 
-use super::jobs::{ENTRIES_MAX, End, LISTS, LOOKS, Part, Place, Source, Step};
+use super::jobs::{ENTRIES_MAX, End, KeyGroup, LISTS, LOOKS, Part, Source, Step};
+use crate::checker::PADDING;
 use crate::cluster::CUT_OFF;
-use crate::judge::PADDING;
 
 pub(super) const NIL: &str = "nil";
 
 /// Flattens a reply into its values. An error is reduced to its code, and a long element to its token.
-pub(super) fn leaves(answer: &Answer) -> Vec<String> {
+pub(super) fn flatten_reply(answer: &Answer) -> Vec<String> {
     let Answer::Reply(reply) = answer else {
         return vec![format!("{answer:?}")];
     };
@@ -47,7 +47,7 @@ pub(super) struct Model {
     entries: VecDeque<(Id, u64)>,
     last_id: Id,
     /// The last entry delivered to the consumer group, if there is one.
-    group: Option<Id>,
+    last_delivered: Option<Id>,
     pending: BTreeSet<Id>,
     /// The expiring keys that were not deleted. They may have expired.
     leases: BTreeSet<u64>,
@@ -65,7 +65,7 @@ pub(super) struct Effects {
 
 /// A job's log entry.
 pub(super) struct Entry<'a> {
-    pub(super) place: &'a Place,
+    pub(super) group: &'a KeyGroup,
     pub(super) wall_ms: u64,
     /// The actual reply. The model takes from it what it cannot predict: stream ids, receiver counts, and whether a key
     /// had expired.
@@ -136,9 +136,9 @@ impl Model {
                 }
                 None => format!("an id behind {:?}", self.last_id),
             },
-            Step::MakeGroup if self.group.is_some() => "BUSYGROUP".into(),
+            Step::MakeGroup if self.last_delivered.is_some() => "BUSYGROUP".into(),
             Step::MakeGroup => {
-                self.group = Some((0, 0));
+                self.last_delivered = Some((0, 0));
                 "OK".into()
             }
             Step::Acknowledge(id) => flag(id_of(id).is_some_and(|id| self.pending.remove(&id))),
@@ -156,7 +156,7 @@ impl Model {
             }
             Step::Look(which) => self.look()[*which].clone(),
             Step::Await(source, _) => {
-                let taken = self.take(*source, &entry.place.tag);
+                let taken = self.take(*source, &entry.group.tag);
                 return effects.reply.extend(taken.unwrap_or_else(|| vec![NIL.into()]));
             }
         };
@@ -181,7 +181,7 @@ impl Model {
                 Some(vec![format!("{{{tag}}}z"), token.clone(), token])
             }
             Source::Stream => {
-                let Some(given) = &mut self.group else {
+                let Some(given) = &mut self.last_delivered else {
                     return Some(vec!["NOGROUP".into()]);
                 };
                 let (id, token) = *self.entries.iter().find(|(id, _)| id > given)?;

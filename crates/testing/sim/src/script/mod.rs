@@ -34,15 +34,15 @@
 
 mod ask;
 mod call;
+mod checker;
 mod clients;
-mod judge;
-mod look;
+mod inject;
+mod inspect;
 mod operate;
 mod queues;
 mod recovery;
 mod session;
 mod setup;
-mod steer;
 mod transactions;
 
 pub use crate::cluster::{

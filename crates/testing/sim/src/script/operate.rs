@@ -7,7 +7,7 @@ use quorate_proto::{
 };
 use quorate_store::{ClientOutcome, RequestId, Target};
 
-use crate::operators::Wish;
+use crate::operators::Intent;
 use crate::world::World;
 
 impl World {
@@ -108,13 +108,13 @@ impl World {
     /// Makes a node ask the controller for `count` ids, or with `None` for a second bootstrap. Does nothing if the node
     /// is down.
     pub fn ask_for_ids(&mut self, node: usize, count: Option<u32>) {
-        let wish = count.map_or(Wish::Begin, Wish::Ids);
+        let wish = count.map_or(Intent::Begin, Intent::Ids);
         self.operators.ids.ask(&mut self.cluster, node, wish);
     }
 
     /// Makes a node ask the controller for `count` timestamps. Does nothing if the node is down.
     pub fn ask_for_timestamps(&mut self, node: usize, count: u32) {
-        let wish = Wish::Timestamps(count);
+        let wish = Intent::Timestamps(count);
         self.operators.ids.ask(&mut self.cluster, node, wish);
     }
 

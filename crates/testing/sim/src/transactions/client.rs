@@ -5,7 +5,7 @@ use quorate_client_core::resp::Reply;
 use quorate_resp::client::PipelineOrder;
 
 use super::commands::{Command, Key, KeySet, LISTS, TAGS, Words, text, words};
-use super::desk::{Desk, Wish};
+use super::harness::{Action, Harness};
 use super::model::NO_SUCH_KEY;
 use super::serial::{Outcome, SERIALIZABLE};
 use crate::violation::Violation;
@@ -16,16 +16,16 @@ const FROM_FUTURE: &str = "ERR the session was opened in the future";
 const ATTEMPTS_MAX: usize = 12;
 
 pub(super) struct Client {
-    pub(super) desk: Desk,
+    pub(super) harness: Harness,
     is_connected: bool,
     /// The ONCE session's id and last sequence number.
     session: Option<(String, u64)>,
 }
 
 impl Client {
-    pub(super) fn new(desk: &Desk) -> Self {
+    pub(super) fn new(harness: &Harness) -> Self {
         Self {
-            desk: desk.clone(),
+            harness: harness.clone(),
             is_connected: false,
             session: None,
         }
@@ -33,30 +33,30 @@ impl Client {
 
     async fn ask_within(&mut self, lines: Vec<Words>, patience_us: Option<u64>) -> Vec<(u64, Reply)> {
         while !self.is_connected {
-            self.desk.wait(Wish::Connect).await;
-            let lines = vec![words(if self.desk.one_in(3) {
+            self.harness.wait(Action::Connect).await;
+            let lines = vec![words(if self.harness.one_in(3) {
                 "readonly"
             } else {
                 "readwrite"
             })];
             self.is_connected = !self
-                .desk
-                .wait(Wish::Ask {
+                .harness
+                .wait(Action::Ask {
                     lines,
                     patience_us: None,
                 })
                 .await
                 .is_empty();
             if !self.is_connected {
-                self.desk.think(40_000).await;
+                self.harness.think(40_000).await;
             }
         }
         let count = lines.len();
-        let replies = self.desk.wait(Wish::Ask { lines, patience_us }).await;
+        let replies = self.harness.wait(Action::Ask { lines, patience_us }).await;
         let has_failed = replies.iter().any(|(_, reply)| matches!(reply, Reply::Error(_)));
         self.is_connected = replies.len() == count && !has_failed;
         if !self.is_connected && patience_us.is_none() {
-            self.desk.think(60_000).await;
+            self.harness.think(60_000).await;
         }
         replies
     }
@@ -74,7 +74,7 @@ impl Client {
             Some((_, Reply::Error(error))) if error != NO_SUCH_KEY => error,
             Some((at_us, reply)) => return Ok(Outcome::Done(*at_us, Some(text(reply)))),
         };
-        self.desk.shared().counts.errors += 1;
+        self.harness.shared().counts.errors += 1;
         match error.split(' ').next() {
             Some("UNKNOWN") => Ok(Outcome::Unknown),
             Some("NOTAPPLIED" | "CLUSTERDOWN") => Ok(Outcome::NotApplied),
@@ -85,7 +85,7 @@ impl Client {
 
     fn end(&self, number: usize, command: &Command, mut outcome: Outcome) -> Result<(), Violation> {
         if matches!(&outcome, Outcome::Done(_, Some(reply)) if reply == "nil") {
-            let mut shared = self.desk.shared();
+            let mut shared = self.harness.shared();
             match command {
                 Command::Multi(_) if shared.records[number].watched.is_empty() => {
                     return Err(Violation::new(
@@ -102,20 +102,20 @@ impl Client {
                 _ => {}
             }
         }
-        self.desk.end(number, outcome);
+        self.harness.end(number, outcome);
         Ok(())
     }
 
     /// Sends commands as a pipeline. Returns whether all completed.
     pub(super) async fn pipeline(&mut self, set: KeySet, commands: &[Command]) -> Result<bool, Violation> {
         let (mut lines, mut sent) = (Vec::new(), Vec::<(usize, &Command, usize)>::new());
-        let order = self.desk.plan.limits.pipeline_order;
+        let order = self.harness.plan.limits.pipeline_order;
         for command in commands {
-            let number = self.desk.begin(set, command);
+            let number = self.harness.begin(set, command);
             let earlier = sent
                 .iter()
                 .filter(|(_, earlier, _)| keeps_order(order, earlier, command));
-            self.desk.shared().records[number].follows = earlier.map(|(number, ..)| *number).collect();
+            self.harness.shared().records[number].follows = earlier.map(|(number, ..)| *number).collect();
             lines.extend(command.lines(set));
             sent.push((number, command, lines.len() - 1));
         }
@@ -157,16 +157,20 @@ impl Client {
     ) -> Result<(), Violation> {
         self.open_session().await;
         let (began_us, name) = (
-            self.desk.now_us(),
-            if self.desk.one_in(2) { "watch" } else { "watchmark" },
+            self.harness.now_us(),
+            if self.harness.one_in(2) {
+                "watch"
+            } else {
+                "watchmark"
+            },
         );
         let Some(reply) = self.ask(set.words(name, keys, "")).await else {
             return Ok(());
         };
-        let time = began_us..self.desk.now_us();
-        self.desk.think(self.desk.plan.think_us_max / 8).await;
-        let (number, mut lines) = (self.desk.begin(set, command), command.lines(set));
-        self.desk.shared().records[number].watched = keys.iter().map(|key| (*key, time.clone())).collect();
+        let time = began_us..self.harness.now_us();
+        self.harness.think(self.harness.plan.think_us_max / 8).await;
+        let (number, mut lines) = (self.harness.begin(set, command), command.lines(set));
+        self.harness.shared().records[number].watched = keys.iter().map(|key| (*key, time.clone())).collect();
         if let Reply::Array(marks) = &reply {
             let pairs = keys
                 .iter()
@@ -182,7 +186,7 @@ impl Client {
     /// Sends a command under ONCE, if it is a write with keys.
     pub(super) async fn once(&mut self, set: KeySet, command: &Command) -> Result<(), Violation> {
         self.open_session().await;
-        let number = self.desk.begin(set, command);
+        let number = self.harness.begin(set, command);
         let outcome = self.settle(set, command, command.lines(set), true).await?;
         self.end(number, command, outcome)
     }
@@ -217,10 +221,14 @@ impl Client {
         let (seq, at) = (last + 1, lines.len() - 1);
         lines[at].splice(..0, words(&format!("once {id} {seq} ack {seq}")));
         let patience_us = self
-            .desk
+            .harness
             .draw(|draw| draw.rng.one_in(3).then(|| draw.rng.range_log(100, 50_000)));
         let mut outcome = self.attempt(&lines, patience_us).await?;
-        let repeats = if may_repeat && self.desk.one_in(2) { 2 } else { 0 };
+        let repeats = if may_repeat && self.harness.one_in(2) {
+            2
+        } else {
+            0
+        };
         for attempt in 0..ATTEMPTS_MAX {
             if outcome != Outcome::Unknown {
                 break;
@@ -233,14 +241,14 @@ impl Client {
                     break;
                 }
             } else if let done @ Outcome::Done(..) = self.attempt(&lines, None).await? {
-                self.desk.shared().counts.repeats += 1;
+                self.harness.shared().counts.repeats += 1;
                 outcome = done;
             }
         }
         if let Outcome::Done(_, first) = &outcome {
             if may_repeat
                 && first.is_some()
-                && self.desk.one_in(8)
+                && self.harness.one_in(8)
                 && let Outcome::Done(_, again) = self.attempt(&lines, None).await?
                 && again != *first
             {
@@ -253,7 +261,7 @@ impl Client {
     }
 
     fn read_status(&self, status: &[Reply]) -> Result<Outcome, Violation> {
-        self.desk.shared().counts.statuses += 1;
+        self.harness.shared().counts.statuses += 1;
         let says = |word| status.iter().step_by(2).any(|state| text(state) == word);
         match (says("ran"), says("never")) {
             (true, true) => Err(Violation::new(
@@ -261,7 +269,7 @@ impl Client {
                 format!("a part of a write has run: {status:?}"),
             )),
             (true, false) => Ok(Outcome::Done(
-                self.desk.now_us(),
+                self.harness.now_us(),
                 (status.len() == 2).then(|| text(&status[1])),
             )),
             (false, true) => Ok(Outcome::NotApplied),

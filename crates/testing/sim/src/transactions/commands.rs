@@ -12,7 +12,7 @@ pub(super) type Words = Vec<String>;
 
 pub(super) const STRINGS: Range<Key> = 0..4;
 /// The only string key that gets expiry times.
-pub(super) const MORTAL: Key = 4;
+pub(super) const EXPIRING: Key = 4;
 pub(super) const LISTS: Range<Key> = 5..8;
 pub(super) const SORTED_SETS: Range<Key> = 8..10;
 pub(super) const KEYS: usize = SORTED_SETS.end;
@@ -84,8 +84,8 @@ pub(super) enum Command {
     /// APPEND, RPUSH or ZADD.
     Add(Key, Token),
     Set(Key, Token),
-    /// Sets [`MORTAL`] with a time to live in milliseconds.
-    Lend(Token, u64),
+    /// Sets [`EXPIRING`] with a time to live in milliseconds.
+    SetExpiring(Token, u64),
     MGet(Vec<Key>),
     MSet(Vec<Key>, Token),
     Exists(Vec<Key>),
@@ -112,14 +112,14 @@ pub(super) enum Command {
 impl Command {
     /// Reads of all keys that never expire.
     pub(super) fn reads() -> Vec<Self> {
-        (0..KEYS).filter(|key| *key != MORTAL).map(Self::Read).collect()
+        (0..KEYS).filter(|key| *key != EXPIRING).map(Self::Read).collect()
     }
 
     /// The keys that the command declares.
     pub(super) fn keys(&self) -> Vec<Key> {
         match self {
             Self::Read(key) | Self::Add(key, _) | Self::Set(key, _) | Self::Follow(key, _) => vec![*key],
-            Self::Lend(..) => vec![MORTAL],
+            Self::SetExpiring(..) => vec![EXPIRING],
             Self::MGet(keys)
             | Self::MSet(keys, _)
             | Self::Exists(keys)
@@ -197,7 +197,7 @@ impl Command {
             }
             Self::Add(_, token) => around("append", &token_text(*token)),
             Self::Set(_, token) => around("set", &token_text(*token)),
-            Self::Lend(token, ms) => around("set", &format!("{} px {ms}", token_text(*token))),
+            Self::SetExpiring(token, ms) => around("set", &format!("{} px {ms}", token_text(*token))),
             Self::MGet(_) => around("mget", ""),
             Self::MSet(_, token) => {
                 let pairs = keys.iter().flat_map(|key| [set.name(*key), token_text(*token)]);

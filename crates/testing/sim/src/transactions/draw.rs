@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::commands::{Command, KEYS, Key, LISTS, MORTAL, SORTED_SETS, STRINGS, Token};
+use super::commands::{Command, EXPIRING, KEYS, Key, LISTS, SORTED_SETS, STRINGS, Token};
 use crate::rng::Rng;
 
 pub(super) struct Draw {
@@ -47,9 +47,9 @@ impl Draw {
 
     pub(super) fn read(&mut self) -> Command {
         match self.rng.below(8) {
-            0 | 1 => Command::MGet(self.keys(0..MORTAL + 1)),
+            0 | 1 => Command::MGet(self.keys(0..EXPIRING + 1)),
             2 => Command::Exists(self.keys(0..KEYS)),
-            3..6 => Command::Read(self.key(0..MORTAL + 1)),
+            3..6 => Command::Read(self.key(0..EXPIRING + 1)),
             _ => Command::Read(self.key(0..KEYS)),
         }
     }
@@ -59,8 +59,8 @@ impl Draw {
         let kind = self.kind();
         match self.rng.below(12) {
             0 => Command::Set(self.key(STRINGS), self.token()),
-            1 => Command::Lend(self.token(), self.rng.range_log(5, 300)),
-            2 => Command::Add(MORTAL, self.token()),
+            1 => Command::SetExpiring(self.token(), self.rng.range_log(5, 300)),
+            2 => Command::Add(EXPIRING, self.token()),
             _ => Command::Add(self.key(kind), self.token()),
         }
     }
@@ -69,7 +69,7 @@ impl Draw {
     fn several(&mut self) -> Command {
         let kind = self.kind();
         match self.rng.below(10) {
-            0..3 => Command::MSet(self.keys(0..MORTAL + 1), self.token()),
+            0..3 => Command::MSet(self.keys(0..EXPIRING + 1), self.token()),
             3 => Command::Del(self.keys(0..KEYS)),
             4 | 5 => self.pair(kind, Command::Copy),
             6 => self.pair(kind, Command::Rename),

@@ -7,7 +7,7 @@ use quorate_store::kv::slot_of;
 
 use super::client::Client;
 use super::commands::{TAGS, Words, text};
-use super::desk::{Desk, Wish};
+use super::harness::{Action, Harness};
 use super::leader_clock::LeaderClock;
 use crate::violation::Violation;
 
@@ -19,34 +19,34 @@ const TAKE: &str = "redis.call('set', KEYS[1], 1, 'px', ARGV[1]) redis.call('set
 const LOOK: &str =
     "redis.call('exists', KEYS[3]) return {redis.call('exists', KEYS[1]), redis.call('get', KEYS[2])}";
 
-async fn read_clock(desk: &Desk, key: &str) -> Option<LeaderClock> {
+async fn read_clock(harness: &Harness, key: &str) -> Option<LeaderClock> {
     let slot = slot_of(key.as_bytes());
-    desk.wait(Wish::ReadClock { slot }).await;
-    desk.shared().leader_clock
+    harness.wait(Action::ReadClock { slot }).await;
+    harness.shared().leader_clock
 }
 
-pub(super) async fn lock_holder(desk: Desk) -> Result<(), Violation> {
-    let (mut client, mut round) = (Client::new(&desk), 0);
-    while desk.think(150_000).await {
+pub(super) async fn lock_holder(harness: Harness) -> Result<(), Violation> {
+    let (mut client, mut round) = (Client::new(&harness), 0);
+    while harness.think(150_000).await {
         round += 1;
-        let tag = desk.set().first_tag + desk.below(TAGS as u64) as usize;
+        let tag = harness.set().first_tag + harness.below(TAGS as u64) as usize;
         let keys = [
             format!("{{{tag}}}lock"),
             format!("{{{tag}}}owner"),
             format!("{{{}}}lock", tag + 1),
         ];
-        let life_ms = 30 + desk.below(150).cast_signed();
+        let life_ms = 30 + harness.below(150).cast_signed();
         let eval = |script: &str| -> Words {
             let arguments = [life_ms.to_string(), round.to_string()];
             [&["eval".into(), script.into(), "3".into()][..], &keys, &arguments].concat()
         };
-        let before = read_clock(&desk, &keys[0]).await;
+        let before = read_clock(&harness, &keys[0]).await;
         let (Some(before), Some(Reply::Int(deadline_ms))) = (before, client.ask(eval(TAKE)).await) else {
             continue;
         };
         // A lower bound for the timestamp of the last transaction.
         let (mut reached_ms, mut is_gone) = (deadline_ms - life_ms, false);
-        while let Some(now) = read_clock(&desk, &keys[0]).await
+        while let Some(now) = read_clock(&harness, &keys[0]).await
             && let Some(latest_ms) = now.latest_ms_since(before)
         {
             if reached_ms > latest_ms {
@@ -57,8 +57,8 @@ pub(super) async fn lock_holder(desk: Desk) -> Result<(), Violation> {
                 );
                 return Err(Violation::new(BY_ITS_LEADER, detail));
             }
-            desk.shared().counts.locks_expired += u64::from(is_gone);
-            if is_gone || !desk.think(80_000).await {
+            harness.shared().counts.locks_expired += u64::from(is_gone);
+            if is_gone || !harness.think(80_000).await {
                 break;
             }
             match client.ask(eval(LOOK)).await.as_ref().map(text) {

@@ -10,8 +10,8 @@
 
 mod client;
 mod commands;
-mod desk;
 mod draw;
+mod harness;
 mod leader_clock;
 mod locks;
 mod model;
@@ -25,7 +25,7 @@ use crate::cluster::{Cluster, Connection, Event};
 use crate::counts::TransactionCounts;
 use crate::violation::Violation;
 pub(crate) use commands::text;
-use desk::{Desk, Wish};
+use harness::{Action, Harness};
 
 struct Program {
     future: Pin<Box<dyn Future<Output = Result<(), Violation>>>>,
@@ -49,26 +49,26 @@ impl Program {
 
 /// An executor for the client programs.
 pub(crate) struct Transactions {
-    desk: Desk,
+    harness: Harness,
     /// The programs that have not ended.
     programs: Vec<Program>,
 }
 
 impl Transactions {
     pub(crate) fn new(seed: u64, cluster: &mut Cluster) -> Self {
-        let desk = Desk::new(seed, cluster.sim.plan.transactions.unwrap_or_default());
+        let harness = Harness::new(seed, cluster.sim.plan.transactions.unwrap_or_default());
         let mut all = Self {
-            desk: desk.clone(),
+            harness: harness.clone(),
             programs: Vec::new(),
         };
-        for _ in 0..desk.plan.writers {
-            all.begin(cluster, programs::writer(desk.clone()));
+        for _ in 0..harness.plan.writers {
+            all.begin(cluster, programs::writer(harness.clone()));
         }
-        if desk.plan.writers > 0 {
-            all.begin(cluster, programs::reader(desk.clone()));
-            all.begin(cluster, programs::reader(desk.clone()));
-            all.begin(cluster, locks::lock_holder(desk.clone()));
-            all.begin(cluster, programs::operator(desk));
+        if harness.plan.writers > 0 {
+            all.begin(cluster, programs::reader(harness.clone()));
+            all.begin(cluster, programs::reader(harness.clone()));
+            all.begin(cluster, locks::lock_holder(harness.clone()));
+            all.begin(cluster, programs::operator(harness));
         }
         all
     }
@@ -88,8 +88,8 @@ impl Transactions {
     }
 
     /// Starts the program that reads all keys and checks the history. The other programs must have ended.
-    pub(crate) fn begin_last(&mut self, cluster: &mut Cluster) {
-        self.begin(cluster, programs::last(self.desk.clone()));
+    pub(crate) fn begin_final_check(&mut self, cluster: &mut Cluster) {
+        self.begin(cluster, programs::last(self.harness.clone()));
     }
 
     /// Describes the clients that have not ended, if any.
@@ -99,7 +99,7 @@ impl Transactions {
     }
 
     pub(crate) fn counts(&self) -> TransactionCounts {
-        self.desk.shared().counts
+        self.harness.shared().counts
     }
 
     /// Runs the programs until all of them wait.
@@ -125,7 +125,7 @@ impl Transactions {
             program.connection = None;
         }
         {
-            let mut shared = self.desk.shared();
+            let mut shared = self.harness.shared();
             (shared.now_us, shared.is_healing, shared.replies) =
                 (now_us, cluster.sim.is_healing, Some(replies));
         }
@@ -137,29 +137,29 @@ impl Transactions {
             self.programs.remove(at);
             return result;
         }
-        let wish = self.desk.shared().wish.take();
-        let waits_us = match wish {
-            Some(Wish::Sleep { us }) => Some(us),
-            Some(Wish::ReadClock { slot }) => {
-                self.desk.shared().leader_clock = leader_clock::LeaderClock::read(cluster, slot);
+        let action = self.harness.shared().action.take();
+        let waits_us = match action {
+            Some(Action::Sleep { us }) => Some(us),
+            Some(Action::ReadClock { slot }) => {
+                self.harness.shared().leader_clock = leader_clock::LeaderClock::read(cluster, slot);
                 Some(0)
             }
-            Some(Wish::Connect) => {
+            Some(Action::Connect) => {
                 if let Some(old) = program.connection {
                     cluster.close_connection(old);
                 }
-                let node = self.desk.below(cluster.nodes.len() as u64) as usize;
+                let node = self.harness.below(cluster.nodes.len() as u64) as usize;
                 program.connection = cluster.open_connection(node);
                 Some(0)
             }
-            Some(Wish::Ask { lines, patience_us }) => {
+            Some(Action::Ask { lines, patience_us }) => {
                 program.awaited = Some(lines.len());
                 if let Some(connection) = program.connection {
                     cluster.send_commands(connection, &lines);
                 }
                 patience_us
             }
-            None => unreachable!("a program waits only at its desk"),
+            None => unreachable!("a program only waits through `Harness::wait`"),
         };
         program.until_us = waits_us.map_or(u64::MAX, |us| now_us + us);
         if let Some(us) = waits_us {

@@ -2,7 +2,7 @@
 //! with the store.
 
 use super::commands::{
-    Command, KEYS, Key, KeySet, LISTS, MORTAL, SORTED_SETS, STRINGS, TOKEN_BYTES, Token, array, token_text,
+    Command, EXPIRING, KEYS, Key, KeySet, LISTS, SORTED_SETS, STRINGS, TOKEN_BYTES, Token, array, token_text,
 };
 
 pub(super) const NO_SUCH_KEY: &str = "ERR no such key";
@@ -11,7 +11,7 @@ pub(super) const NO_SUCH_KEY: &str = "ERR no such key";
 pub(super) struct Redis {
     /// Empty if the key does not exist.
     values: [Vec<Token>; KEYS],
-    /// Whether [`MORTAL`] has a deadline.
+    /// Whether [`EXPIRING`] has a deadline.
     has_deadline: bool,
     /// The keys that have not changed since a transaction began to watch them, sorted.
     watches: Vec<(usize, Key)>,
@@ -31,7 +31,7 @@ impl Redis {
     /// The state after the expiring key has expired. Clocks jump, so that may happen at any moment.
     pub(super) fn expired(&self) -> Option<Self> {
         let mut later = self.has_deadline.then(|| self.clone())?;
-        later.replace(MORTAL, Vec::new());
+        later.replace(EXPIRING, Vec::new());
         Some(later)
     }
 
@@ -48,7 +48,7 @@ impl Redis {
         if self.has(key) || !value.is_empty() {
             *self.change(key) = value;
         }
-        self.has_deadline &= key != MORTAL;
+        self.has_deadline &= key != EXPIRING;
     }
 
     fn read(&self, key: Key) -> String {
@@ -85,8 +85,8 @@ impl Redis {
             Command::Read(key) => self.read(key),
             Command::Add(key, token) => self.add(key, token).to_string(),
             Command::Set(key, token) => self.fill([key], &[token]),
-            Command::Lend(token, _) => {
-                self.replace(MORTAL, vec![token]);
+            Command::SetExpiring(token, _) => {
+                self.replace(EXPIRING, vec![token]);
                 self.has_deadline = true;
                 "OK".into()
             }

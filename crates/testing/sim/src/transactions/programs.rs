@@ -8,81 +8,86 @@ use quorate_proto::{Content, Record, decode_moment};
 
 use super::client::Client;
 use super::commands::{Command, KEYS, KeySet, LISTS, text, words};
-use super::desk::Desk;
 use super::draw::Draw;
+use super::harness::Harness;
 use super::serial::{self, Outcome};
 use crate::violation::Violation;
 
-pub(super) async fn writer(desk: Desk) -> Result<(), Violation> {
-    let mut client = Client::new(&desk);
-    while desk.think(desk.plan.think_us_max).await {
-        if let Some(old) = desk.change_keys() {
+pub(super) async fn writer(harness: Harness) -> Result<(), Violation> {
+    let mut client = Client::new(&harness);
+    while harness.think(harness.plan.think_us_max).await {
+        if let Some(old) = harness.change_keys() {
             // Long elements would make snapshots ever larger.
             let mut commands = Command::reads();
             commands.push(Command::Del((LISTS.start..KEYS).collect()));
             client.once(old, &Command::Multi(commands)).await?;
         }
-        let set = desk.set();
-        match desk.below(12) {
-            0..4 => client.once(set, &desk.draw(Draw::any)).await?,
+        let set = harness.set();
+        match harness.below(12) {
+            0..4 => client.once(set, &harness.draw(Draw::any)).await?,
             4 | 5 => {
-                let keys = desk.draw(|draw| draw.keys(0..KEYS));
+                let keys = harness.draw(|draw| draw.keys(0..KEYS));
                 client
                     .watch(
                         set,
-                        &keys[..1 + desk.below(2) as usize],
-                        &Command::Multi(desk.draw(Draw::body)),
+                        &keys[..1 + harness.below(2) as usize],
+                        &Command::Multi(harness.draw(Draw::body)),
                     )
                     .await?;
             }
             6 => {
                 _ = client
-                    .pipeline(set, &[Draw::any; 3].map(|command| desk.draw(command)))
+                    .pipeline(set, &[Draw::any; 3].map(|command| harness.draw(command)))
                     .await?
             }
             7 => {
                 _ = client
-                    .pipeline(set, &[Draw::single, Draw::any].map(|command| desk.draw(command)))
+                    .pipeline(
+                        set,
+                        &[Draw::single, Draw::any].map(|command| harness.draw(command)),
+                    )
                     .await?
             }
             8 => {
-                let commands = [Draw::script, Draw::read, Draw::single].map(|command| desk.draw(command));
+                let commands = [Draw::script, Draw::read, Draw::single].map(|command| harness.draw(command));
                 client.pipeline(set, &commands).await?;
             }
-            _ => _ = client.pipeline(set, &[desk.draw(Draw::any)]).await?,
+            _ => _ = client.pipeline(set, &[harness.draw(Draw::any)]).await?,
         }
     }
     Ok(())
 }
 
 /// Reads in quick succession, to fall between the steps of a cross-shard batch.
-pub(super) async fn reader(desk: Desk) -> Result<(), Violation> {
-    let mut client = Client::new(&desk);
-    while desk
-        .think(if desk.one_in(3) {
-            2 * desk.plan.think_us_max
+pub(super) async fn reader(harness: Harness) -> Result<(), Violation> {
+    let mut client = Client::new(&harness);
+    while harness
+        .think(if harness.one_in(3) {
+            2 * harness.plan.think_us_max
         } else {
             100
         })
         .await
     {
-        client.pipeline(desk.set(), &[desk.draw(Draw::read)]).await?;
+        client
+            .pipeline(harness.set(), &[harness.draw(Draw::read)])
+            .await?;
     }
     Ok(())
 }
 
 /// Takes backups, and flushes.
-pub(super) async fn operator(desk: Desk) -> Result<(), Violation> {
-    let (mut client, mut may_flush) = (Client::new(&desk), true);
-    while desk.think(1_000_000).await {
-        let set = desk.set();
-        if may_flush && desk.one_in(4) {
+pub(super) async fn operator(harness: Harness) -> Result<(), Violation> {
+    let (mut client, mut may_flush) = (Client::new(&harness), true);
+    while harness.think(1_000_000).await {
+        let set = harness.set();
+        if may_flush && harness.one_in(4) {
             // A flush with an unknown outcome burdens every later history, so stop after the first failure.
             may_flush = client.pipeline(set, &[Command::Flush]).await?;
             continue;
         }
         let reads = Command::Multi(Command::reads());
-        let number = desk.begin(set, &reads);
+        let number = harness.begin(set, &reads);
         if let Some(mut values) = backup(&mut client).await {
             let absent = |key| {
                 if key < LISTS.start {
@@ -93,8 +98,8 @@ pub(super) async fn operator(desk: Desk) -> Result<(), Violation> {
             };
             let value = |key| values.remove(set.name(key).as_bytes()).unwrap_or(absent(key));
             let reply = Reply::Array(reads.keys().into_iter().map(value).collect());
-            desk.end(number, Outcome::Done(desk.now_us(), Some(text(&reply))));
-            desk.shared().counts.backups += 1;
+            harness.end(number, Outcome::Done(harness.now_us(), Some(text(&reply))));
+            harness.shared().counts.backups += 1;
         }
     }
     Ok(())
@@ -155,12 +160,15 @@ async fn records(client: &mut Client) -> Option<Vec<Record>> {
 }
 
 /// Reads every key set, and checks its history.
-pub(super) async fn last(desk: Desk) -> Result<(), Violation> {
-    let mut client = Client::new(&desk);
-    for number in 0..=desk.set().number {
-        let set = KeySet { number, ..desk.set() };
+pub(super) async fn last(harness: Harness) -> Result<(), Violation> {
+    let mut client = Client::new(&harness);
+    for number in 0..=harness.set().number {
+        let set = KeySet {
+            number,
+            ..harness.set()
+        };
         while !client.pipeline(set, &[Command::Multi(Command::reads())]).await? {}
-        let mut shared = desk.shared();
+        let mut shared = harness.shared();
         let is_judged = serial::check(&shared.records, set)?;
         shared.counts.histories += 1;
         shared.counts.unjudged += u64::from(!is_judged);

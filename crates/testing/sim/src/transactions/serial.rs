@@ -86,7 +86,7 @@ pub(super) fn check(records: &[Record], set: KeySet) -> Result<bool, Violation> 
         seen: HashSet::new(),
         farthest: (0, Redis::default()),
     };
-    match search.go_on(&Redis::default()) {
+    match search.search_from(&Redis::default()) {
         Some(false) => Err(Violation::new(SERIALIZABLE, search.explain())),
         found => Ok(found.is_some()),
     }
@@ -94,7 +94,7 @@ pub(super) fn check(records: &[Record], set: KeySet) -> Result<bool, Violation> 
 
 impl Search<'_> {
     /// Whether the remaining events can be ordered. `None` if the search gives up.
-    fn go_on(&mut self, redis: &Redis) -> Option<bool> {
+    fn search_from(&mut self, redis: &Redis) -> Option<bool> {
         let first = self.is_placed.iter().position(|is_placed| !is_placed);
         let Some(due) = first.filter(|at| self.events[*at].time.end < u64::MAX) else {
             return Some(true);
@@ -120,7 +120,7 @@ impl Search<'_> {
                     && let Some(next) = self.events[at].after(redis)
                 {
                     self.is_placed[at] = true;
-                    let is_found = self.go_on(&next)?;
+                    let is_found = self.search_from(&next)?;
                     self.is_placed[at] = false;
                     if is_found || reads {
                         return Some(is_found);
@@ -128,7 +128,9 @@ impl Search<'_> {
                 }
             }
         }
-        redis.expired().map_or(Some(false), |later| self.go_on(&later))
+        redis
+            .expired()
+            .map_or(Some(false), |later| self.search_from(&later))
     }
 
     fn may_be_next(&self, at: usize, due: usize) -> bool {
@@ -188,8 +190,10 @@ impl Event<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::commands::Command::{Add, Del, Exists, Flush, Lend, MGet, MSet, Multi, Read, Set};
-    use super::super::commands::MORTAL;
+    use super::super::commands::Command::{
+        Add, Del, Exists, Flush, MGet, MSet, Multi, Read, Set, SetExpiring,
+    };
+    use super::super::commands::EXPIRING;
     use super::*;
 
     fn record(time: Range<u64>, command: Command, reply: &str) -> Record {
@@ -210,7 +214,7 @@ mod tests {
 
     /// The history is accepted with each good reply, and with no bad one.
     #[track_caller]
-    fn judge<const N: usize>(good: &[&str], bad: &[&str], history: impl Fn(&str) -> [Record; N]) {
+    fn assert_verdicts<const N: usize>(good: &[&str], bad: &[&str], history: impl Fn(&str) -> [Record; N]) {
         for reply in good.iter().chain(bad) {
             let verdict = check(&history(reply), KeySet::default()).ok();
             assert_eq!(verdict, good.contains(reply).then_some(true), "{reply}");
@@ -220,7 +224,7 @@ mod tests {
     #[test]
     fn half_a_write_is_rejected() {
         for outcome in ["OK", "UNKNOWN"] {
-            judge(&["0", "2"], &["1"], |reply| {
+            assert_verdicts(&["0", "2"], &["1"], |reply| {
                 [
                     record(0..9, MSet(vec![0, 1], 1), outcome),
                     record(1..2, Exists(vec![0, 1]), reply),
@@ -231,7 +235,7 @@ mod tests {
 
     #[test]
     fn a_stale_read_is_rejected() {
-        judge(&["00001,"], &["nil"], |reply| {
+        assert_verdicts(&["00001,"], &["nil"], |reply| {
             [
                 record(0..9, MSet(vec![0, 1], 1), "OK"),
                 record(1..2, Read(0), "00001,"),
@@ -242,7 +246,7 @@ mod tests {
 
     #[test]
     fn write_skew_is_rejected() {
-        judge(&["[00001, OK]"], &["[nil OK]"], |reply| {
+        assert_verdicts(&["[00001, OK]"], &["[nil OK]"], |reply| {
             [
                 record(0..9, Multi(vec![Read(0), Set(1, 1)]), "[nil OK]"),
                 record(0..9, Multi(vec![Read(1), Set(0, 2)]), reply),
@@ -252,7 +256,7 @@ mod tests {
 
     #[test]
     fn readers_agree_on_the_order_of_writes() {
-        judge(&["[nil nil]", "[00001, 00002,]"], &["[nil 00002,]"], |reply| {
+        assert_verdicts(&["[nil nil]", "[00001, 00002,]"], &["[nil 00002,]"], |reply| {
             [
                 record(0..9, Set(0, 1), "OK"),
                 record(0..9, Set(1, 2), "OK"),
@@ -271,15 +275,15 @@ mod tests {
                 record(4..5, Read(0), reply),
             ]
         };
-        judge(&["nil", "00001,"], &["00001,00001,"], |reply| {
+        assert_verdicts(&["nil", "00001,"], &["00001,00001,"], |reply| {
             history("UNKNOWN", reply)
         });
-        judge(&["nil"], &["00001,"], |reply| history("NOTAPPLIED", reply));
+        assert_verdicts(&["nil"], &["00001,"], |reply| history("NOTAPPLIED", reply));
     }
 
     #[test]
     fn a_key_that_came_and_went_breaks_a_watch() {
-        judge(&["NOTAPPLIED"], &["[OK 1]"], |reply| {
+        assert_verdicts(&["NOTAPPLIED"], &["[OK 1]"], |reply| {
             [
                 record(2..3, Multi(vec![Set(0, 1), Del(vec![0])]), reply),
                 Record {
@@ -292,7 +296,7 @@ mod tests {
 
     #[test]
     fn a_push_does_not_overtake_in_a_pipeline() {
-        judge(&["[1 1]", "[1 0]"], &["[0 1]"], |reply| {
+        assert_verdicts(&["[1 1]", "[1 0]"], &["[0 1]"], |reply| {
             [
                 record(0..9, Set(1, 1), "OK"),
                 Record {
@@ -306,11 +310,11 @@ mod tests {
 
     #[test]
     fn an_expired_key_does_not_come_back() {
-        judge(&["nil"], &["00001,"], |reply| {
+        assert_verdicts(&["nil"], &["00001,"], |reply| {
             [
-                record(0..1, Lend(1, 5), "OK"),
-                record(2..3, Read(MORTAL), "nil"),
-                record(4..5, Read(MORTAL), reply),
+                record(0..1, SetExpiring(1, 5), "OK"),
+                record(2..3, Read(EXPIRING), "nil"),
+                record(4..5, Read(EXPIRING), reply),
             ]
         });
     }
@@ -321,7 +325,7 @@ mod tests {
             first_tag: 0,
             number: 1,
         };
-        judge(&["0", "2"], &["1"], |reply| {
+        assert_verdicts(&["0", "2"], &["1"], |reply| {
             [
                 record(0..1, MSet(vec![0, 1], 1), "OK"),
                 Record {

@@ -7,10 +7,10 @@ use quorate_storage::ShardId;
 use quorate_store::{ClientOutcome, RequestId};
 
 use super::key::{Kind, Operation, Use};
-use super::{Sender, Todo, Workload};
+use super::{Action, Sender, Workload};
+use crate::checker::{LINEARIZABLE, OUTCOME, Seen, Witness};
 use crate::cluster::{Asker, node_of};
 use crate::counts::GroupCounts;
-use crate::judge::{LINEARIZABLE, OUTCOME, Seen, Witness};
 use crate::linearizability::{History, Verdict};
 use crate::violation::Violation;
 
@@ -35,7 +35,7 @@ impl Workload {
             Sender::Plain { operation, stream } => {
                 self.plain_answered(now_us, id, &operation, stream, outcome)
             }
-            Sender::Shipped { command } => {
+            Sender::Library { command } => {
                 self.answer_arrives(command, id, Some(outcome));
                 Ok(())
             }
@@ -58,7 +58,7 @@ impl Workload {
             self.clients[client].node = node_of(*leader);
         }
         self.recorder.answered(now_us, id, outcome);
-        let ok = self.judge(now_us, operation, outcome)?;
+        let ok = self.check(now_us, operation, outcome)?;
         if let ClientOutcome::Done(answer) = outcome
             && let Some(seen) = seen(operation.kind, answer).filter(|seen| seen.made || !self.stale_reads)
         {
@@ -66,7 +66,7 @@ impl Workload {
             let fits = order.answered(stream, id, seen);
             fits.map_err(|violation| self.about(operation, violation))?;
         }
-        self.todo.push(Todo::Ended { asker, ok });
+        self.actions.push(Action::Ended { asker, ok });
         Ok(())
     }
 
@@ -81,7 +81,7 @@ impl Workload {
     }
 
     /// Counts and checks an operation's outcome. Returns whether it completed.
-    pub(super) fn judge(
+    pub(super) fn check(
         &mut self,
         now_us: u64,
         operation: &Operation,
@@ -95,7 +95,7 @@ impl Workload {
                 | Kind::OtherRead
                 | Kind::Watch(_)
         );
-        let judged = match outcome {
+        let checked = match outcome {
             ClientOutcome::Done(answer) => {
                 *(if is_write {
                     &mut self.outcomes.writes_done
@@ -117,7 +117,7 @@ impl Workload {
                 Ok(())
             }
         };
-        judged.map_err(|violation| self.about(operation, violation))?;
+        checked.map_err(|violation| self.about(operation, violation))?;
         Ok(matches!(outcome, ClientOutcome::Done(_)))
     }
 
@@ -189,9 +189,9 @@ impl Workload {
                 Some(Sender::Plain { operation, .. }) => {
                     self.outcomes.unknown += 1;
                     let asker = operation.asker;
-                    self.todo.push(Todo::Ended { asker, ok: false });
+                    self.actions.push(Action::Ended { asker, ok: false });
                 }
-                Some(Sender::Shipped { command }) => self.answer_arrives(command, id, None),
+                Some(Sender::Library { command }) => self.answer_arrives(command, id, None),
                 Some(Sender::Probe { client, probe }) => self.probe_ended(client, *probe, None)?,
                 None => {}
             }
@@ -247,7 +247,7 @@ impl Workload {
         if self.under_way() > 0 {
             return Err(Violation::new(OUTCOME, "requests are left".into()));
         }
-        let groups = self.recorder.judge_groups()?;
+        let groups = self.recorder.check_groups()?;
         match self.recorder.verdict() {
             Verdict::Linearizable => self.outcomes.unjudged += groups.unjudged.min(1),
             Verdict::NotLinearizable(explanation) => {

@@ -13,9 +13,9 @@ use quorate_request::session_id;
 use quorate_store::{ClientOutcome, ClientRequest, ReadFrom, Refusal, RequestId, RouteMode};
 
 use super::key::Operation;
+use super::library::{DEADLINE_MS, Goal, Running, State, Wanted, micros, node_at, outcome_of, session};
 use super::probes::{Expected, SESSION};
-use super::shipped::{DEADLINE_MS, Goal, Running, State, Wanted, micros, node_at, outcome_of, session};
-use super::{Sender, Todo, Workload};
+use super::{Action, Sender, Workload};
 use crate::cluster::Node;
 use crate::violation::Violation;
 
@@ -65,7 +65,7 @@ impl Workload {
     }
 
     fn wake(&mut self, command: u64, at_us: u64) {
-        self.todo.push(Todo::Wake { command, at_us });
+        self.actions.push(Action::Wake { command, at_us });
     }
 
     /// The longest time that the running commands may still take, including a status query afterwards.
@@ -208,7 +208,7 @@ impl Workload {
             timeout_ms: self.timeout_ms(running.client),
         };
         let command = running.number;
-        self.send(node, request, Sender::Shipped { command });
+        self.send(node, request, Sender::Library { command });
         Ok(id)
     }
 
@@ -340,9 +340,9 @@ impl Workload {
         outcome: &ClientOutcome,
     ) -> Result<(), Violation> {
         self.recorder.answered(now_us, wanted.id, outcome);
-        let ok = self.judge(now_us, &wanted.operation, outcome)?;
+        let ok = self.check(now_us, &wanted.operation, outcome)?;
         let asker = wanted.operation.asker;
-        self.todo.push(Todo::Ended { asker, ok });
+        self.actions.push(Action::Ended { asker, ok });
         Ok(())
     }
 

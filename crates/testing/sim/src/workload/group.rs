@@ -9,8 +9,8 @@ use quorate_proto::{Answer, Op, Query, Run, RunIn};
 use quorate_store::kv::commands::FINGERPRINT;
 use quorate_store::kv::watches;
 
+use crate::checker::PADDING;
 use crate::cluster::is_logged_whole;
-use crate::judge::PADDING;
 use crate::rng::Rng;
 
 /// The databases other than 0 that are used. All their keys form one group.
@@ -21,7 +21,7 @@ const SPREADING_BYTES: usize = 4200;
 /// Bytes of a member that is too long for the key of its row.
 const LONG_BYTES: usize = 520;
 /// Slightly more than the number of removals that triggers an incremental rehash.
-const WEARING_MEMBERS: usize = 300;
+const REHASH_MEMBERS: usize = 300;
 
 /// A key of a group, named after what it mostly holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -212,7 +212,7 @@ impl<'a> Draft<'a> {
         match self.rng.below(40) {
             0..=14 => self.add(kind, key, member, number),
             15..=26 => self.remove(kind, key, member),
-            27 if kind == Role::Set && self.rng.one_in(3) => self.wear(key),
+            27 if kind == Role::Set && self.rng.one_in(3) => self.trigger_rehash(key),
             27 => self.spread(kind, key),
             28..=30 => {
                 // If the destination is not a list, the command fails after it has popped the element.
@@ -273,10 +273,10 @@ impl<'a> Draft<'a> {
     }
 
     /// Adds and removes enough members to trigger an incremental rehash of a set in several steps.
-    fn wear(&mut self, key: Role) {
+    fn trigger_rehash(&mut self, key: Role) {
         for name in ["sadd", "srem"] {
             let start = [name.into(), self.key(key)];
-            let members = (0..WEARING_MEMBERS).map(|number| Bytes::from(number.to_string()));
+            let members = (0..REHASH_MEMBERS).map(|number| Bytes::from(number.to_string()));
             self.commands.push(start.into_iter().chain(members).collect());
         }
     }

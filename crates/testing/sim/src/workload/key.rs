@@ -6,8 +6,8 @@ use quorate_proto::{ExpireCondition, Expiry, ForwardBody, Op, Query, SetConditio
 use quorate_storage::ShardId;
 use quorate_store::{SLOTS, ShardRoute, Target, kv};
 
+use crate::checker::{Counter, DATABASES_GROUP, GROUP, List, ProgramOrder, Register};
 use crate::cluster::Asker;
-use crate::judge::{Counter, DATABASES_GROUP, GROUP, List, ProgramOrder, Register};
 use crate::rng::Rng;
 
 use super::group::{DATABASES, Group, Role};

@@ -13,9 +13,9 @@ mod answers;
 mod commands;
 mod group;
 mod key;
+mod library;
 mod probes;
 mod probing;
-mod shipped;
 mod types;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -24,14 +24,14 @@ use quorate_client_core::Machine;
 use quorate_proto::ForwardBody;
 use quorate_store::{ClientRequest, ReadFrom, RequestId, RouteMode, ShardRoute};
 
-use crate::cluster::{Asker, LastTask, Node};
-use crate::judge::Recorder;
+use crate::checker::Recorder;
+use crate::cluster::{Asker, FinalTask, Node};
 use crate::plan::LoadPlan;
 use crate::rng::{Rng, mix};
 
 use key::{Key, Kind, Operation, Use};
+use library::Running;
 use probes::Probe;
-use shipped::Running;
 
 /// The timeout of a request in the liveness phase, in milliseconds.
 const LAST_TIMEOUT_MS: u32 = 500;
@@ -48,7 +48,7 @@ enum Sender {
     /// A plain Redis client or the liveness phase. The request is sent once.
     Plain { operation: Operation, stream: u64 },
     /// An attempt by the client library for one of its commands.
-    Shipped { command: u64 },
+    Library { command: u64 },
     /// A deliberate resend of a write that was already answered.
     Probe { client: usize, probe: Box<Probe> },
 }
@@ -66,7 +66,7 @@ struct Client {
     /// The number of unanswered requests, not counting bursts.
     under_way: u32,
     /// Whether the client uses the client library. Every second client does.
-    is_shipped: bool,
+    uses_library: bool,
     machine: Machine,
     /// Writes that the client will resend.
     probes: VecDeque<Probe>,
@@ -123,7 +123,7 @@ pub(crate) struct Workload {
     /// The commands in progress in the client library.
     running: BTreeMap<u64, Running>,
     last_command: u64,
-    todo: Vec<Todo>,
+    actions: Vec<Action>,
     next_token: u32,
     outcomes: Outcomes,
     recorder: Recorder,
@@ -141,7 +141,7 @@ struct Ask {
 
 /// An action that the workload needs the event loop to take.
 #[derive(Debug)]
-pub(crate) enum Todo {
+pub(crate) enum Action {
     /// Send a request to a node.
     Issue { node: usize, request: ClientRequest },
     /// Resume a command of the client library at this time, or at once if it has passed.
@@ -172,14 +172,14 @@ impl Workload {
                 RouteMode::Proxy
             };
             Client {
-                machine: shipped::machine(&mut Rng::new(mix(seed, !number)), nodes),
+                machine: library::machine(&mut Rng::new(mix(seed, !number)), nodes),
                 rng,
                 node,
                 mode,
                 key: 0,
                 left: 0,
                 under_way: 0,
-                is_shipped: number % 2 == 1,
+                uses_library: number % 2 == 1,
                 probes: VecDeque::new(),
             }
         };
@@ -196,7 +196,7 @@ impl Workload {
             next_id: 0,
             running: BTreeMap::new(),
             last_command: 0,
-            todo: Vec::new(),
+            actions: Vec::new(),
             next_token: 0,
             outcomes: Outcomes::default(),
             recorder: Recorder::new(stale_reads),
@@ -220,22 +220,22 @@ impl Workload {
     }
 
     /// The final writes of the liveness phase: one on every shard through every node.
-    pub(crate) fn last_writes(&self, is_of_cluster: impl Fn(usize) -> bool) -> Vec<LastTask> {
+    pub(crate) fn last_writes(&self, is_of_cluster: impl Fn(usize) -> bool) -> Vec<FinalTask> {
         let mut tasks = Vec::new();
         let mut shard = None;
         for (key, spec) in self.keys.iter().enumerate() {
             if shard != Some(spec.shard) {
                 shard = Some(spec.shard);
                 let nodes = (0..self.nodes).filter(|node| is_of_cluster(*node));
-                tasks.extend(nodes.map(|node| LastTask::Write { key, node }));
+                tasks.extend(nodes.map(|node| FinalTask::Write { key, node }));
             }
         }
         tasks
     }
 
     /// The final reads of the liveness phase: one for every key whose checker needs it.
-    pub(crate) fn last_reads(&self) -> Vec<LastTask> {
-        let judged = self
+    pub(crate) fn last_reads(&self) -> Vec<FinalTask> {
+        let checked = self
             .keys
             .iter()
             .enumerate()
@@ -244,11 +244,11 @@ impl Workload {
                 Use::Group(group) => group.is_served,
                 _ => true,
             });
-        judged.map(|(key, _)| LastTask::Read { key }).collect()
+        checked.map(|(key, _)| FinalTask::Read { key }).collect()
     }
 
-    pub(crate) fn take_todo(&mut self) -> Vec<Todo> {
-        std::mem::take(&mut self.todo)
+    pub(crate) fn take_actions(&mut self) -> Vec<Action> {
+        std::mem::take(&mut self.actions)
     }
 
     /// Sends a client's next request. Returns false if its node is down, after picking another node for the next try.
@@ -266,7 +266,7 @@ impl Workload {
         }
         if !nodes[state.node].is_up() {
             state.node = rng.below(nodes.len() as u64) as usize;
-            if !state.is_shipped {
+            if !state.uses_library {
                 return false;
             }
         }
@@ -347,15 +347,15 @@ impl Workload {
     }
 
     /// Sends a request of the liveness phase.
-    pub(crate) fn last(&mut self, now_us: u64, task: LastTask, nodes: &[Node]) {
+    pub(crate) fn last(&mut self, now_us: u64, task: FinalTask, nodes: &[Node]) {
         let mut rng = self.rng.fork();
         let (key, node, reads) = match task {
-            LastTask::Write { key, node } => (key, node, false),
-            LastTask::Read { key } => (key, rng.below(self.nodes as u64) as usize, true),
+            FinalTask::Write { key, node } => (key, node, false),
+            FinalTask::Read { key } => (key, rng.below(self.nodes as u64) as usize, true),
         };
         if !nodes[node].is_up() {
             let asker = Asker::Last(task);
-            return self.todo.push(Todo::Ended { asker, ok: false });
+            return self.actions.push(Action::Ended { asker, ok: false });
         }
         let ask = Ask {
             asker: Asker::Last(task),
@@ -372,7 +372,7 @@ impl Workload {
         self.next_token += u32::from(!ask.reads);
         let key = &mut self.keys[ask.key];
         let (kind, body) = match (&key.history, ask.asker) {
-            (Use::Group(group), Asker::Last(LastTask::Read { .. })) => {
+            (Use::Group(group), Asker::Last(FinalTask::Read { .. })) => {
                 (Kind::OtherRead, ForwardBody::Read(group.read_all(rng)))
             }
             _ => key.command(
@@ -395,7 +395,7 @@ impl Workload {
         self.recorder
             .invoked(now_us, client_number(ask.asker), id, target, &body);
         let stream = match ask.asker {
-            Asker::Client(client) | Asker::Burst { client, .. } if self.clients[client].is_shipped => {
+            Asker::Client(client) | Asker::Burst { client, .. } if self.clients[client].uses_library => {
                 return self.begin(now_us, client, operation, id, body);
             }
             Asker::Client(client) | Asker::Burst { client, .. } => self.stream(client, ask.node, ask.mode),
@@ -421,7 +421,7 @@ impl Workload {
         }
         let pending = Pending { node, sender };
         self.pending.insert(request.id, pending);
-        self.todo.push(Todo::Issue { node, request });
+        self.actions.push(Action::Issue { node, request });
     }
 }
 
@@ -430,7 +430,7 @@ fn client_number(asker: Asker) -> u64 {
     const LAST: u64 = 1_000;
     match asker {
         Asker::Client(client) | Asker::Burst { client, .. } => client as u64,
-        Asker::Last(LastTask::Write { node, .. }) => LAST + node as u64,
-        Asker::Last(LastTask::Read { key }) => 2 * LAST + key as u64,
+        Asker::Last(FinalTask::Write { node, .. }) => LAST + node as u64,
+        Asker::Last(FinalTask::Read { key }) => 2 * LAST + key as u64,
     }
 }

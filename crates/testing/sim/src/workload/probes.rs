@@ -85,7 +85,7 @@ pub(super) struct Probe {
 
 impl Probe {
     /// Checks the probe's outcome.
-    pub(super) fn judge(&self, outcome: &ClientOutcome) -> Result<(), Violation> {
+    pub(super) fn check(&self, outcome: &ClientOutcome) -> Result<(), Violation> {
         if self.expected.fits(outcome) {
             return Ok(());
         }

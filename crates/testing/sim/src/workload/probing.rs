@@ -5,9 +5,9 @@ use quorate_client_core::Command;
 use quorate_request::Identity;
 use quorate_store::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode};
 
+use super::library::{Wanted, session};
 use super::probes::{Expected, Probe};
-use super::shipped::{Wanted, session};
-use super::{Sender, Todo, Workload};
+use super::{Action, Sender, Workload};
 use crate::cluster::{Asker, Node};
 use crate::violation::Violation;
 
@@ -77,11 +77,11 @@ impl Workload {
             self.release(client, command);
         }
         let asker = Asker::Client(client);
-        self.todo.push(Todo::Ended { asker, ok: false });
+        self.actions.push(Action::Ended { asker, ok: false });
         let Some(outcome) = outcome else {
             return Ok(());
         };
         self.outcomes.probes += 1;
-        probe.judge(outcome)
+        probe.check(outcome)
     }
 }

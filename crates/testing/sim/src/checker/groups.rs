@@ -140,7 +140,7 @@ impl Groups {
     }
 
     /// Checks all groups. With `stale_reads`, reads need not be linearizable and are left out.
-    pub(super) fn judge(
+    pub(super) fn check(
         &self,
         ran: &[Ran<'_>],
         stale_reads: bool,
@@ -388,8 +388,8 @@ mod tests {
                 answer,
             })
             .collect();
-        let judged = groups.judge(&ran, false, &Budget::default());
-        judged.err().map(|violation| violation.property)
+        let checked = groups.check(&ran, false, &Budget::default());
+        checked.err().map(|violation| violation.property)
     }
 
     #[test]

@@ -39,7 +39,7 @@ impl Oracles {
         }
         for at in self.mirrors.shards(node) {
             let index = self.acknowledged_and_committed(at);
-            self.debts.restarted(at, index);
+            self.lost_entries.restarted(at, index);
         }
         let found = process.status(times);
         for replica in &found {
@@ -247,7 +247,7 @@ impl Oracles {
         }
         let mut leads = now.iter().filter(|replica| replica.role == Role::Leader);
         let leads = leads.find(|replica| replica.shard == CONTROLLER);
-        self.overviews
+        self.shard_maps
             .leads(node, leads.map(|replica| replica.term), times.mono_us);
         for (_, replica) in &changed {
             self.check_lease(cluster, (node, replica.shard), standing(replica))?;
@@ -282,7 +282,7 @@ impl Oracles {
         at: (usize, ShardId),
         stands: Standing,
     ) -> Result<(), Violation> {
-        if cluster.sim.plan.leases_may_lie() {
+        if cluster.sim.plan.lease_reads_may_be_stale() {
             return Ok(());
         }
         for other in self.leases.stands(at, stands) {
@@ -346,7 +346,7 @@ impl Oracles {
         }
         if let Some(rows) = cluster.shard_map(node) {
             let mono_us = state.clock.times(cluster.sim.now_us).mono_us;
-            self.overviews.check(node, mono_us, &rows)?;
+            self.shard_maps.check(node, mono_us, &rows)?;
         }
         if cluster.sim.rng.one_in(8) {
             self.sample(cluster, node)?;

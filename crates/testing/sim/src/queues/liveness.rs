@@ -7,7 +7,7 @@ use quorate_store::ClientOutcome;
 use super::clients::{has_queues, subscribe};
 use super::jobs::{self, CHANNEL, End, Part, Source, Step};
 use super::messages::{expired, tokens};
-use super::model::leaves;
+use super::model::flatten_reply;
 use crate::cluster::{Process, Ticket};
 use crate::violation::Violation;
 use crate::world::World;
@@ -23,7 +23,7 @@ const WAITERS: usize = 3;
 impl World {
     /// Ends the jobs of the safety phase, and then tests each key group.
     pub(crate) fn finish_queues(&mut self) -> Result<(), Violation> {
-        let Some(places) = self.queues.clients.as_ref().map(|clients| clients.places.len()) else {
+        let Some(groups) = self.queues.clients.as_ref().map(|clients| clients.groups.len()) else {
             return Ok(());
         };
         self.end_jobs()?;
@@ -40,9 +40,9 @@ impl World {
         })?;
         let nodes = self.cluster.members();
         if nodes.iter().all(|node| has_queues(&self.cluster, *node)) {
-            for place in 0..places {
+            for group in 0..groups {
                 let elections = self.oracles.elections();
-                let lack = self.try_place(&nodes, place)?;
+                let lack = self.try_group(&nodes, group)?;
                 // Schedulers still move leaders, and across a leader change neither order nor latency is guaranteed.
                 let is_disturbed = elections != self.oracles.elections() || self.is_over();
                 match lack {
@@ -90,13 +90,13 @@ impl World {
         self.queues
             .clients
             .as_mut()
-            .map_or(0, |clients| clients.drafts.token())
+            .map_or(0, |clients| clients.generator.token())
     }
 
-    fn begin_job(&mut self, nodes: &[usize], place: usize, parts: Vec<Part>) -> Ticket {
+    fn begin_job(&mut self, nodes: &[usize], group: usize, parts: Vec<Part>) -> Ticket {
         let clients = self.queues.clients.as_mut().expect("the seed has such clients");
         let node = *clients.rng.pick(nodes);
-        clients.once(&mut self.cluster, &mut self.queues.tickets, (node, place), parts)
+        clients.once(&mut self.cluster, &mut self.queues.tickets, (node, group), parts)
     }
 
     /// A job's reply, if it arrives within `SOON_US`.
@@ -106,7 +106,7 @@ impl World {
             self.run_for(2_000)?;
         }
         Ok(match self.outcome(ticket) {
-            Some(ClientOutcome::Done(answer)) => Some(leaves(answer)),
+            Some(ClientOutcome::Done(answer)) => Some(flatten_reply(answer)),
             _ => None,
         })
     }
@@ -114,18 +114,22 @@ impl World {
     fn do_job(
         &mut self,
         nodes: &[usize],
-        place: usize,
+        group: usize,
         parts: Vec<Part>,
     ) -> Result<Option<Vec<String>>, Violation> {
-        let ticket = self.begin_job(nodes, place, parts);
+        let ticket = self.begin_job(nodes, group, parts);
         self.reply_soon(ticket)
     }
 
     /// Tests blocking pops and pub/sub on one key group. A returned violation only counts if no leader changed
     /// meanwhile.
-    fn try_place(&mut self, nodes: &[usize], place: usize) -> Result<Option<Violation>, Violation> {
-        let lack =
-            |property, what: String| Ok(Some(Violation::new(property, format!("place {place}: {what}"))));
+    fn try_group(&mut self, nodes: &[usize], group: usize) -> Result<Option<Violation>, Violation> {
+        let lack = |property, what: String| {
+            Ok(Some(Violation::new(
+                property,
+                format!("key group {group}: {what}"),
+            )))
+        };
         let now_us = self.now_us();
         for node in 0..self.node_count() {
             // Waiters are served in the order of their nodes' wall clocks.
@@ -134,7 +138,7 @@ impl World {
         }
         let mut waiters = Vec::new();
         for _ in 0..WAITERS {
-            waiters.push(self.begin_job(nodes, place, vec![Part::Plain(Step::Await(Source::Last, 0))]));
+            waiters.push(self.begin_job(nodes, group, vec![Part::Plain(Step::Await(Source::Last, 0))]));
             self.run_for(REST_US)?;
         }
         let (messages, lease) = ([self.token(), self.token()], self.token());
@@ -150,7 +154,7 @@ impl World {
         );
         let transaction = [Step::Publish(messages[1]), push(1), push(2)].map(Part::Plain);
         for (parts, served) in [(vec![script], 1), (transaction.to_vec(), WAITERS)] {
-            let reply = self.do_job(nodes, place, parts)?;
+            let reply = self.do_job(nodes, group, parts)?;
             let Some(receivers) = reply.as_ref().and_then(|reply| reply.first()) else {
                 return lack(
                     "a job is done soon in a cluster that is well",
@@ -185,8 +189,8 @@ impl World {
             }
         }
         self.run_for(REST_US)?;
-        let released = self.do_job(nodes, place, vec![Part::Plain(Step::Release(lease))])?;
-        self.do_job(nodes, place, jobs::look())?;
+        let released = self.do_job(nodes, group, vec![Part::Plain(Step::Release(lease))])?;
+        self.do_job(nodes, group, jobs::look())?;
         self.run_for(REST_US)?;
         for node in nodes {
             let delivered = || {

@@ -26,7 +26,7 @@ use crate::rng::Rng;
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// What a client program asks the simulator to do.
-pub(super) enum Wish {
+pub(super) enum Action {
     Sleep {
         us: u64,
     },
@@ -44,7 +44,7 @@ pub(super) struct Shared {
     pub(super) is_healing: bool,
     /// The result for the program that is being resumed.
     pub(super) outcome: Option<ClientOutcome>,
-    pub(super) wishes: Vec<Wish>,
+    pub(super) actions: Vec<Action>,
     /// By start timestamp.
     pub(super) transactions: BTreeMap<u64, Record>,
     pub(super) raw: History,
@@ -57,7 +57,7 @@ pub(super) struct Shared {
 }
 
 #[derive(Clone)]
-pub(super) struct Line {
+pub(super) struct SimLink {
     shared: Arc<Mutex<Shared>>,
     /// Whether the link is cut for good, or `None` for a link without faults. To the cluster a cut looks like the
     /// client's crash, but what the client then reports can still be checked.
@@ -66,13 +66,13 @@ pub(super) struct Line {
     pub(super) retention_ms: u64,
 }
 
-impl Line {
+impl SimLink {
     pub(super) fn new(seed: u64, plan: OrderedPlan, retention_ms: u64) -> Self {
         let shared = Shared {
             now_us: 0,
             is_healing: false,
             outcome: None,
-            wishes: Vec::new(),
+            actions: Vec::new(),
             transactions: BTreeMap::new(),
             raw: History::new(Unit::Microseconds),
             released_ts: 0,
@@ -89,7 +89,7 @@ impl Line {
     }
 
     /// A copy of this link that injects faults.
-    pub(super) fn mortal(&self) -> Self {
+    pub(super) fn with_faults(&self) -> Self {
         Self {
             is_cut: Some(Arc::default()),
             ..self.clone()
@@ -122,16 +122,16 @@ impl Line {
 
     /// Sleeps for up to `us_max`. Returns whether the safety phase is still running.
     pub(super) async fn think(&self, us_max: u64) -> bool {
-        self.wait(Wish::Sleep {
+        self.wait(Action::Sleep {
             us: 1 + self.below(us_max),
         })
         .await;
         !self.shared().is_healing
     }
 
-    async fn wait(&self, wish: Wish) -> ClientOutcome {
+    async fn wait(&self, action: Action) -> ClientOutcome {
         self.shared().outcome = None;
-        self.shared().wishes.push(wish);
+        self.shared().actions.push(action);
         std::future::poll_fn(|_| self.shared().outcome.take().map_or(Poll::Pending, Poll::Ready)).await
     }
 
@@ -141,7 +141,7 @@ impl Line {
         let mut is_alive = self.survives(body).await;
         let until = self.now() + PATIENCE;
         while is_alive {
-            match self.wait(Wish::Ask(body.clone())).await {
+            match self.wait(Action::Ask(body.clone())).await {
                 ClientOutcome::Done(answer) => return Ok(answer),
                 ClientOutcome::Unknown(_) if effect != Effect::Read => {
                     return Err(Error::Unknown {
@@ -176,11 +176,11 @@ impl Line {
         }
         let long_us = 3_000 * self.plan.lock_ttl_ms;
         let stray = |us_max| {
-            let wish = Wish::Stray {
+            let action = Action::Stray {
                 body: body.clone(),
                 after_us: self.below(us_max),
             };
-            self.shared().wishes.push(wish);
+            self.shared().actions.push(action);
         };
         match self.below(self.plan.mishap_one_in * 6) {
             0 => stray(long_us + 2_000 * self.retention_ms),
@@ -199,7 +199,7 @@ impl Line {
     }
 }
 
-impl Link for Line {
+impl Link for SimLink {
     async fn call(&self, effect: Effect, words: &[Bytes]) -> Result<Reply, Error> {
         let body = request_of(words).unwrap_or_else(|| panic!("a node refuses {words:?}"));
         let answer = self.ask(effect, &body).await?;
@@ -211,7 +211,7 @@ impl Link for Line {
     }
 
     async fn sleep(&self, time: Duration) {
-        self.wait(Wish::Sleep {
+        self.wait(Action::Sleep {
             us: time.as_micros() as u64,
         })
         .await;

@@ -261,7 +261,7 @@ impl Witness {
     }
 
     /// Checks the narrowed history, which is fast, and falls back to the original history if that is not accepted.
-    pub(crate) fn judge(&self, history: &History, budget: &Budget) -> Verdict {
+    pub(crate) fn check(&self, history: &History, budget: &Budget) -> Verdict {
         let brief = Budget {
             steps: budget.steps.min(STEPS),
             ..*budget
@@ -497,19 +497,19 @@ mod tests {
             .collect();
         assert_eq!(moments, [(450, Some(500)), (650, Some(700)), (1000, Some(2000))]);
         assert_eq!(
-            witness.judge(&history(40, Some("xx")), &BUDGET),
+            witness.check(&history(40, Some("xx")), &BUDGET),
             Verdict::Linearizable
         );
     }
 
     #[test]
-    fn a_history_that_the_log_does_not_explain_is_judged_by_itself() {
+    fn a_history_that_the_log_does_not_explain_is_checked_in_full() {
         let nothing = Witness::default();
         assert_eq!(
-            nothing.judge(&history(2, Some("x")), &BUDGET),
+            nothing.check(&history(2, Some("x")), &BUDGET),
             Verdict::Linearizable
         );
-        let impossible = nothing.judge(&history(1, Some("xx")), &BUDGET);
+        let impossible = nothing.check(&history(1, Some("xx")), &BUDGET);
         assert!(matches!(impossible, Verdict::NotLinearizable(_)), "{impossible}");
         // A later read misses an acknowledged write. That is a stale read, even if the write was only applied
         // afterwards.
@@ -520,7 +520,7 @@ mod tests {
             let mut stale = history(0, None);
             let id = stale.invoke(9, "k", Command::append("y"), 1);
             stale.done(id, 10, Answer::Int(1));
-            let found = witness.judge(&stale, &BUDGET);
+            let found = witness.check(&stale, &BUDGET);
             assert!(matches!(found, Verdict::NotLinearizable(_)), "{found}");
         }
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_proto::{ForwardBody, Op};
 
 use super::call::{Ended, Operation};
-use crate::judge::{LINEARIZABLE, Meaning, meaning, told};
+use crate::checker::{LINEARIZABLE, Meaning, meaning, told};
 use crate::linearizability::{self, Budget, History, Outcome, Unit, Verdict};
 use crate::violation::Violation;
 use crate::world::World;
@@ -23,7 +23,7 @@ impl World {
     /// are left out. The history is empty if a shard was flushed.
     #[must_use]
     pub fn script_history(&self) -> History {
-        history(self.history(), self.cluster.sim.plan.leases_may_lie())
+        history(self.history(), self.cluster.sim.plan.lease_reads_may_be_stale())
     }
 
     /// Checks the scripted clients' history so far. Returns the reason if the checker cannot decide.
@@ -36,7 +36,7 @@ impl World {
             .load
             .workload
             .witness()
-            .judge(&self.script_history(), &BUDGET)
+            .check(&self.script_history(), &BUDGET)
         {
             Verdict::Linearizable => Ok(None),
             Verdict::Unknown(why) => Ok(Some(why)),

@@ -143,20 +143,20 @@ impl Recorder {
     }
 
     /// Checks the key groups, which are not part of the history.
-    pub(crate) fn judge_groups(&self) -> Result<GroupCounts, Violation> {
+    pub(crate) fn check_groups(&self) -> Result<GroupCounts, Violation> {
         if self.groups.is_empty() {
             return Ok(GroupCounts::default());
         }
         let ran = self.witness.ran().map_err(Violation::unreadable)?;
-        self.groups.judge(&ran, self.stale_reads, &BUDGET)
+        self.groups.check(&ran, self.stale_reads, &BUDGET)
     }
 
     /// Checks the history for linearizability.
     pub(crate) fn verdict(&self) -> Verdict {
         if self.beyond_the_model.is_empty() {
-            self.witness.judge(&self.history, &BUDGET)
+            self.witness.check(&self.history, &BUDGET)
         } else {
-            self.witness.judge(&self.history(), &BUDGET)
+            self.witness.check(&self.history(), &BUDGET)
         }
     }
 }
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_recorded_is_judged() {
+    fn what_was_recorded_is_checked() {
         let bulk = |text: &'static str| Some(Answer::Bulk(text.into()));
         let good = vec![
             (append("a"), Some(Answer::Int(1))),

@@ -26,11 +26,11 @@ struct Lead {
 
 /// The nodes that lead the controller.
 #[derive(Default, Debug)]
-pub(crate) struct Overviews {
+pub(crate) struct ShardMaps {
     leads: BTreeMap<usize, Lead>,
 }
 
-impl Overviews {
+impl ShardMaps {
     /// Records, after a turn, the term in which a node leads the controller, if any, and its monotonic time.
     pub(crate) fn leads(&mut self, node: usize, term: Option<Term>, mono_us: u64) {
         match term {
@@ -107,28 +107,28 @@ mod tests {
 
     #[test]
     fn word_of_an_earlier_term_of_the_controller_is_found() {
-        let mut overviews = Overviews::default();
-        overviews.leads(0, Some(Term(5)), 1_000_000);
-        assert_eq!(overviews.check(0, 1_300_000, &[row(1, 1, 300)]), Ok(()));
-        overviews.leads(0, None, 1_400_000);
-        overviews.leads(0, Some(Term(7)), 1_500_000);
-        overviews.leads(0, Some(Term(7)), 1_550_000);
-        let found = overviews.check(0, 1_600_000, &[row(1, 1, 600)]).unwrap_err();
+        let mut shard_maps = ShardMaps::default();
+        shard_maps.leads(0, Some(Term(5)), 1_000_000);
+        assert_eq!(shard_maps.check(0, 1_300_000, &[row(1, 1, 300)]), Ok(()));
+        shard_maps.leads(0, None, 1_400_000);
+        shard_maps.leads(0, Some(Term(7)), 1_500_000);
+        shard_maps.leads(0, Some(Term(7)), 1_550_000);
+        let found = shard_maps.check(0, 1_600_000, &[row(1, 1, 600)]).unwrap_err();
         assert_eq!(found.property, OWN);
     }
 
     #[test]
     fn a_map_that_goes_back_is_found() {
         for (earlier, later) in [((2, 5), (1, 9)), ((2, 5), (2, 4))] {
-            let mut overviews = Overviews::default();
-            overviews.leads(0, Some(Term(5)), 0);
+            let mut shard_maps = ShardMaps::default();
+            shard_maps.leads(0, Some(Term(5)), 0);
             let ((version, term), (then, there)) = (earlier, later);
-            assert_eq!(overviews.check(0, 1_000, &[row(version, term, 0)]), Ok(()));
-            let found = overviews.check(0, 2_000, &[row(then, there, 0)]).unwrap_err();
+            assert_eq!(shard_maps.check(0, 1_000, &[row(version, term, 0)]), Ok(()));
+            let found = shard_maps.check(0, 2_000, &[row(then, there, 0)]).unwrap_err();
             assert_eq!(found.property, ONWARD);
-            overviews.leads(0, Some(Term(6)), 3_000);
+            shard_maps.leads(0, Some(Term(6)), 3_000);
             assert_eq!(
-                overviews.check(0, 4_000, &[row(then, there, 0)]),
+                shard_maps.check(0, 4_000, &[row(then, there, 0)]),
                 Ok(()),
                 "another term"
             );

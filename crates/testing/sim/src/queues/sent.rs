@@ -72,10 +72,10 @@ struct Sent {
 }
 
 #[derive(Default)]
-pub(crate) struct Tickets {
+pub(crate) struct SentCommands {
     /// By ticket.
     sent: Vec<Sent>,
-    /// The blocking commands since the last call of [`Tickets::hang_up_blocked`].
+    /// The blocking commands since the last call of [`SentCommands::hang_up_blocked`].
     blocking: Vec<Ticket>,
     /// The commands that have ended, until their clients have been told.
     pub(super) ended: Vec<Ticket>,
@@ -85,7 +85,7 @@ fn id_of(ticket: Ticket) -> RequestId {
     RequestId(FIRST + ticket.0 as u64)
 }
 
-impl Tickets {
+impl SentCommands {
     pub(crate) fn outcome(&self, ticket: Ticket) -> Option<&ClientOutcome> {
         self.sent[ticket.0].outcome.as_ref()
     }

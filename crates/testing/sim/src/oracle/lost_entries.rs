@@ -13,14 +13,14 @@ use super::At;
 use crate::violation::Violation;
 
 #[derive(Debug, Default)]
-pub(crate) struct Debts {
+pub(crate) struct LostEntries {
     /// The latest replica id for each node and shard.
     latest: BTreeMap<At, ReplicaId>,
     /// The highest committed index that a replica has acknowledged in an earlier process.
     owed: BTreeMap<(ShardId, ReplicaId), Index>,
 }
 
-impl Debts {
+impl LostEntries {
     /// Records, when a process starts, that its replica had acknowledged the committed entries up to `index`.
     pub(crate) fn restarted(&mut self, at: At, index: Index) {
         if let Some(replica) = self.latest.get(&at) {
@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn a_voter_that_has_lost_an_acknowledged_entry_is_seen() {
-        let (at, mut oracle) = ((0, ShardId(1)), Debts::default());
+        let (at, mut oracle) = ((0, ShardId(1)), LostEntries::default());
         assert_eq!(oracle.seen(at, ReplicaId(4), Index(9), false), Ok(()));
         oracle.restarted(at, Index(7));
         assert_eq!(oracle.seen(at, ReplicaId(4), Index(1), true), Ok(()));

@@ -295,8 +295,8 @@ impl World {
     }
 
     /// Adds a filter for all messages between nodes, after the existing filters.
-    pub fn filter(&mut self, judge: impl FnMut(&Passing<'_>) -> Verdict + 'static) -> FilterId {
-        self.cluster.network.filters.add(judge)
+    pub fn filter(&mut self, filter: impl FnMut(&Passing<'_>) -> Verdict + 'static) -> FilterId {
+        self.cluster.network.filters.add(filter)
     }
 
     /// Removes a filter.

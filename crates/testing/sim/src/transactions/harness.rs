@@ -21,7 +21,7 @@ const UNKNOWN_MAX: usize = 3;
 const COMMANDS_MAX: usize = 120;
 
 /// What a program waits for.
-pub(super) enum Wish {
+pub(super) enum Action {
     Sleep {
         us: u64,
     },
@@ -41,7 +41,7 @@ pub(super) enum Wish {
 pub(super) struct Shared {
     pub(super) now_us: u64,
     pub(super) is_healing: bool,
-    pub(super) wish: Option<Wish>,
+    pub(super) action: Option<Action>,
     /// For the program that is being resumed, with the times of arrival.
     pub(super) replies: Option<Vec<(u64, Reply)>>,
     pub(super) leader_clock: Option<LeaderClock>,
@@ -54,18 +54,18 @@ pub(super) struct Shared {
 }
 
 #[derive(Clone)]
-pub(super) struct Desk {
+pub(super) struct Harness {
     shared: Rc<RefCell<Shared>>,
     pub(super) plan: TransactionPlan,
 }
 
-impl Desk {
+impl Harness {
     pub(super) fn new(seed: u64, plan: TransactionPlan) -> Self {
         let mut rng = Rng::new(seed ^ 0xAC20_5500);
         let shared = Shared {
             now_us: 0,
             is_healing: false,
-            wish: None,
+            action: None,
             replies: None,
             leader_clock: None,
             set: KeySet {
@@ -107,15 +107,15 @@ impl Desk {
         self.below(count) == 0
     }
 
-    pub(super) async fn wait(&self, wish: Wish) -> Vec<(u64, Reply)> {
+    pub(super) async fn wait(&self, action: Action) -> Vec<(u64, Reply)> {
         self.shared().replies = None;
-        self.shared().wish = Some(wish);
+        self.shared().action = Some(action);
         std::future::poll_fn(|_| self.shared().replies.take().map_or(Poll::Pending, Poll::Ready)).await
     }
 
     /// Sleeps for up to `us_max`. Returns whether the safety phase is still running.
     pub(super) async fn think(&self, us_max: u64) -> bool {
-        self.wait(Wish::Sleep {
+        self.wait(Action::Sleep {
             us: 1 + self.below(us_max),
         })
         .await;

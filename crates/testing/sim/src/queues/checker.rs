@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use quorate_proto::Op;
 
 use super::clients::Job;
-use super::jobs::{self, End, LOOKS, Part, Place, SCRIPT, SEEDS, Step};
+use super::jobs::{self, End, KeyGroup, LOOKS, Part, SCRIPT, SEEDS, Step};
 use super::messages::{Committed, Publisher, tokens};
-use super::model::{Entry, Model, NIL, leaves};
+use super::model::{Entry, Model, NIL, flatten_reply};
+use crate::checker::{LINEARIZABLE, Logged, OUTCOME};
 use crate::cluster::CUT_OFF;
 use crate::counts::QueueCounts;
-use crate::judge::{LINEARIZABLE, Logged, OUTCOME};
 use crate::violation::Violation;
 
 const MODEL: &str = "scripts and pops answer as if they ran one at a time";
@@ -36,7 +36,7 @@ struct Effect {
 }
 
 struct Replay<'a> {
-    places: &'a [Place],
+    groups: &'a [KeyGroup],
     jobs: &'a [Job],
     /// By key group.
     models: Vec<Model>,
@@ -66,21 +66,21 @@ fn first_message(job: &Job) -> Option<u64> {
 }
 
 /// Replays the log against the model. With `stale_reads`, reads need not be linearizable and are left out.
-pub(super) fn judge(
-    places: &[Place],
+pub(super) fn check(
+    groups: &[KeyGroup],
     jobs: &[Job],
     log: &[Logged<'_>],
     stale_reads: bool,
 ) -> Result<(QueueCounts, Committed), Violation> {
     let mut replay = Replay {
-        places,
+        groups,
         jobs,
-        models: vec![Model::default(); places.len()],
-        versions: places.iter().map(|_| Vec::new()).collect(),
+        models: vec![Model::default(); groups.len()],
+        versions: groups.iter().map(|_| Vec::new()).collect(),
         effects: BTreeMap::new(),
         committed: Committed::default(),
     };
-    (0..places.len()).for_each(|place| _ = replay.changed(place, 0));
+    (0..groups.len()).for_each(|group| _ = replay.changed(group, 0));
     let messages = jobs.iter().enumerate();
     let by_message: BTreeMap<_, _> = messages
         .filter_map(|(at, job)| Some((first_message(job)?, at)))
@@ -89,14 +89,14 @@ pub(super) fn judge(
     for entry in log {
         let job = match &entry.command.op {
             Op::FlushDatabases => {
-                for place in (0..places.len()).filter(|place| places[*place].database > 0) {
-                    replay.models[place] = Model::default();
-                    replay.changed(place, entry.applied_us);
+                for group in (0..groups.len()).filter(|group| groups[*group].database > 0) {
+                    replay.models[group] = Model::default();
+                    replay.changed(group, entry.applied_us);
                 }
                 None
             }
             // This entry only stores the script's source.
-            Op::Ran(_) if leaves(entry.answer).iter().eq([&digest]) => None,
+            Op::Ran(_) if flatten_reply(entry.answer).iter().eq([&digest]) => None,
             Op::Ran(ran) => {
                 let job = tokens(&ran.publications)
                     .next()
@@ -123,30 +123,30 @@ impl Replay<'_> {
     /// A lone PUBLISH in database 0 names no key, so it does not go through its key group's log. It waits for the
     /// earlier commands on its connection, but later ones do not wait for it.
     fn is_in_other_log(&self, job: &Job) -> bool {
-        self.places[job.place].database == 0 && matches!(job.parts[..], [Part::Plain(Step::Publish(_))])
+        self.groups[job.group].database == 0 && matches!(job.parts[..], [Part::Plain(Step::Publish(_))])
     }
 
     /// Records a new version of a key group, and returns its number.
-    fn changed(&mut self, place: usize, applied_us: u64) -> usize {
-        self.versions[place].push(Version {
+    fn changed(&mut self, group: usize, applied_us: u64) -> usize {
+        self.versions[group].push(Version {
             applied_us,
             due_us: u64::MAX,
-            look: self.models[place].look(),
+            look: self.models[group].look(),
         });
-        self.versions[place].len() - 1
+        self.versions[group].len() - 1
     }
 
     fn run(&mut self, at: usize, logged: &Logged<'_>) -> Result<(), Violation> {
-        let (job, reply) = (&self.jobs[at], leaves(logged.answer));
+        let (job, reply) = (&self.jobs[at], flatten_reply(logged.answer));
         let entry = Entry {
-            place: &self.places[job.place],
+            group: &self.groups[job.group],
             wall_ms: logged.command.wall_ms().unwrap_or(logged.command.stamp_ms),
             reply: &reply,
         };
         if job.parts.iter().all(is_cut_off) {
             return wrong(NOTHING, job, "has published");
         }
-        let effects = self.models[job.place].run(&job.parts, &entry);
+        let effects = self.models[job.group].run(&job.parts, &entry);
         if effects.reply != reply {
             let what = format!(
                 "replies {reply:?} by {:?}, and the model {:?}",
@@ -162,8 +162,8 @@ impl Replay<'_> {
             let publisher = Publisher {
                 sent_us: job.sent_us,
                 answered_us: job.answer.as_ref().map_or(u64::MAX, |(at_us, _)| *at_us),
-                place: (!self.is_in_other_log(job)).then_some(job.place),
-                order: (self.versions[job.place].len(), nth),
+                group: (!self.is_in_other_log(job)).then_some(job.group),
+                order: (self.versions[job.group].len(), nth),
             };
             self.committed.publishers.insert(*token, publisher);
         }
@@ -178,7 +178,7 @@ impl Replay<'_> {
             .iter()
             .for_each(|lease| _ = self.committed.leases.remove(lease));
         let effect = Effect {
-            version: self.changed(job.place, logged.applied_us),
+            version: self.changed(job.group, logged.applied_us),
             applied_us: logged.applied_us,
             reply,
         };
@@ -199,7 +199,7 @@ impl Replay<'_> {
             let told = job
                 .answer
                 .as_ref()
-                .map(|(at_us, answer)| (*at_us, leaves(answer)));
+                .map(|(at_us, answer)| (*at_us, flatten_reply(answer)));
             let effect = self.effects.get(&at);
             match (&told, effect) {
                 (Some((at_us, told)), Some(effect)) => {
@@ -208,7 +208,7 @@ impl Replay<'_> {
                         return wrong(OUTCOME, job, &what);
                     }
                     if !self.is_in_other_log(job) {
-                        self.versions[job.place][effect.version].due_us = *at_us;
+                        self.versions[job.group][effect.version].due_us = *at_us;
                     }
                 }
                 (Some((_, told)), None) => {
@@ -262,7 +262,7 @@ impl Replay<'_> {
                     *newest = effect.version;
                 }
             } else if job.parts == look && !stale_reads {
-                let (versions, shown) = (&self.versions[job.place], leaves(answer));
+                let (versions, shown) = (&self.versions[job.group], flatten_reply(answer));
                 let least = versions
                     .partition_point(|version| version.due_us < job.sent_us)
                     .saturating_sub(1);
