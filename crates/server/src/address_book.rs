@@ -1,7 +1,7 @@
 //! The peer addresses of the other stores, kept in the data directory.
 //!
-//! An address from `--bootstrap` holds, because this node may reach the others by other names than they report. All
-//! other addresses come from the controller, or from the stores themselves when they connect.
+//! An address given with `--bootstrap` takes precedence, because this node may reach a peer under another name than the
+//! peer reports. All other addresses come from the controller, or from the stores themselves when they connect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use quorate_storage::StoreId;
 use crate::config::ServerConfig;
 use crate::data_dir::{DataDir, DataDirError};
 
-/// The peer addresses. Holds the data directory, and so its lock, for as long as the node runs.
+/// The peer addresses. Owns the data directory, and so keeps it locked while the node runs.
 pub(crate) struct AddressBook {
     dir: DataDir,
     own: StoreId,
@@ -50,7 +50,7 @@ impl AddressBook {
         &self.peers
     }
 
-    /// Takes over the address that a store reports. Returns whether it is new.
+    /// Records the address that a store reports. Returns whether the address changed.
     pub(crate) fn learn(&mut self, store: StoreId, address: &str) -> Result<bool, DataDirError> {
         let is_known = self.peers.get(&store).is_some_and(|known| known == address);
         if store == self.own || self.given.contains(&store) || is_known {
@@ -61,8 +61,8 @@ impl AddressBook {
         Ok(true)
     }
 
-    /// Takes over what the controller reports. Returns the stores whose address changed, with the new one. `None` means
-    /// that the store was removed, which holds for an address from `--bootstrap` too.
+    /// Records the addresses that the controller reports. Returns the stores whose address changed, with the new
+    /// address. `None` means that the store was removed; removal also drops an address from `--bootstrap`.
     pub(crate) fn update(
         &mut self,
         stores: &[StoreRecord],
@@ -141,7 +141,7 @@ mod tests {
         drop(later);
         let mut last = book(&dir, None);
         assert_eq!(addresses(&last), ["other:2", "three:1"]);
-        // The address that a store reports itself counts as much.
+        // An address that the store itself reports is kept too.
         assert!(last.learn(StoreId(3), "three:2").unwrap());
         assert!(!last.learn(StoreId(3), "three:2").unwrap(), "nothing new");
         // A store that was removed has no address any more.

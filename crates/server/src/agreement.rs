@@ -1,4 +1,7 @@
-//! Compares the settings that must be the same on all nodes. Peers tell them in the handshake (ADR 15).
+//! Detects nodes whose settings differ where all nodes must agree.
+//!
+//! Peers announce these settings in the connection handshake (ADR 15). A difference that affects correctness or leases
+//! is a fault; any other difference is a warning.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +12,14 @@ use quorate_store::LeaseTiming;
 
 use crate::config::{ByteSize, RedisMode, ServerConfig};
 
-/// How a fault begins among the lines of `QUORATE WARNINGS`. The setting's key and a colon follow.
+/// The prefix of a fault in the output of `QUORATE WARNINGS`. The setting's key and a colon follow.
 pub const DISAGREEMENT: &str = "nodes disagree on ";
 
-/// With a key space, the key of an address. Each node has its own, so these are told but not compared.
+/// The prefix of the keys for gRPC addresses; the key space follows. Each node has its own addresses, so they are
+/// announced but not compared.
 const GRPC: &str = "grpc_";
 const NO_LEASES: &str = "no lease is used, so reads are slower";
-/// Differences that are faults, with what follows from them. Others are warnings.
+/// The settings in which a difference is a fault, each with the consequence.
 const FAULTS: [(&str, &str); 5] = [
     (
         "redis_mode",
@@ -27,12 +31,14 @@ const FAULTS: [(&str, &str); 5] = [
     ("clock_drift_max", NO_LEASES),
 ];
 
-/// What a node tells: `key=value`, separated by commas. A key that one side lacks is not compared.
+/// The settings that a node announces, as `key=value` pairs separated by commas. A key that one side lacks is not
+/// compared.
 #[derive(Clone, Debug)]
 pub(crate) struct Told(pub(crate) String);
 
 impl Told {
-    /// A node that has yet to learn its numbering tells none.
+    /// The settings that this node announces. `redis_mode` is left out while the node does not know how its cluster
+    /// numbers the databases.
     pub(crate) fn of(settings: &ServerConfig, knows_numbering: bool) -> Self {
         let switch = |is_on| if is_on { "on" } else { "off" };
         let numbering = match settings.redis_mode {
@@ -81,7 +87,8 @@ impl Told {
     }
 }
 
-/// Nodes that are connected to the same stores find the same lines, so that tools can merge them.
+/// Lists the differences between this node and its peers. Nodes that are connected to the same stores produce identical
+/// lines, so tools can merge them.
 pub(crate) fn compare(own: (&StoreId, &Told), peers: &BTreeMap<StoreId, Told>) -> Findings {
     let all: BTreeMap<_, _> = peers.iter().chain([own]).collect();
     let mut findings = Findings::default();

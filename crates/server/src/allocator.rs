@@ -1,11 +1,11 @@
-//! Has the allocator give back memory that is free.
+//! Makes the allocator return free memory to the operating system.
 //!
-//! mimalloc keeps a heap for each thread, and tidies it only while that thread allocates. So a node at rest would keep what
-//! its threads needed in their busiest moment: a quarter of its memory after `scripts/ordinary-life`.
+//! mimalloc keeps a heap for each thread, and cleans it up only while that thread allocates. An idle node would
+//! therefore keep its threads' peak usage: a quarter of its memory after `scripts/ordinary-life`. Threads call [`tidy`]
+//! to move their empty pages to mimalloc's shared arenas.
 //!
-//! Empty pages go from those heaps to arenas that all threads share, and are purged from there: returned to the system.
-//! mimalloc leaves that to whichever thread comes by. After a large job it takes tens of milliseconds, which a reactor
-//! does not have, so the [`Purger`] comes first.
+//! mimalloc purges those arenas (returns their pages to the system) on whichever thread happens to allocate. After a
+//! large job that takes tens of milliseconds, too long for a reactor, so the [`Purger`] thread does it first.
 
 #![allow(unsafe_code, reason = "mimalloc's crate has no safe functions for it")]
 
@@ -18,10 +18,10 @@ use libmimalloc_sys::{mi_collect, mi_option_set, mi_option_t, mi_thread_init};
 
 /// `mi_option_purge_delay`, which the crate does not name.
 const PURGE_DELAY: mi_option_t = 15;
-/// Other threads purge only what has been free for so long.
+/// Other threads purge only memory that has been free for this long.
 const PURGE_DELAY_MS: c_long = 60_000;
 const PURGE_EVERY: Duration = Duration::from_secs(1);
-/// A heap keeps an empty page for up to so many collections that are not forced. A forced one would purge.
+/// A heap keeps an empty page for up to this many unforced collections. A forced collection would also purge.
 const COLLECTIONS: usize = 16;
 
 /// Hands the calling thread's empty pages to the [`Purger`].
@@ -92,7 +92,7 @@ mod tests {
             mi_free(block);
             block.addr() + bytes / 2
         });
-        // Beyond mimalloc's own delay.
+        // Longer than mimalloc's default delay.
         std::thread::sleep(2 * PURGE_EVERY);
         tidy();
         assert_eq!(middles.map(is_resident), [true; 2]);

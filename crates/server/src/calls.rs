@@ -1,11 +1,13 @@
-//! Typed calls into the workers, for front ends that run on other threads (ADR 16).
+//! Typed calls: how the HTTP and gRPC front ends, which run on other threads, send requests to the workers (ADR 16).
 //!
-//! A front end has a [`Line`]. A call brings a [`Caller`] and its requests to one of the workers, whose [`Calls`] judges each
-//! request and hands it to the store. The outcomes come back in order, one at a time.
+//! Each front end has a [`Dispatcher`]. A call carries a [`Caller`] and a list of requests to one worker, whose
+//! [`Calls`] authorizes each request and hands it to the store. The outcomes come back in order, one at a time.
 //!
-//! - **Bounded.** A line has a number of places. A call keeps its place until both its worker and its caller are done with it.
-//!   The next request of a call begins when the caller has taken the last outcome.
-//! - **Cancellable.** Once a call is dropped, none of its requests begins. One that the store has runs to its end.
+//! - **Backpressure.** A dispatcher has a fixed number of permits. A call keeps its permit until both the worker and
+//!   the caller are done with it. The next request of a call starts only after the caller has taken the previous
+//!   outcome.
+//! - **Cancellation.** Once a call is dropped, none of its requests starts. A request that the store already has runs
+//!   to completion.
 
 #[cfg(test)]
 mod tests;
@@ -26,19 +28,19 @@ use tokio::time::timeout;
 pub(crate) use self::worker::{Calls, FIRST_ID, Scene, Step, worker_of};
 use crate::users::logins::Guess;
 
-/// For whom a call is made. The worker finds out which user that is, and what it may do.
+/// The client on whose behalf a call is made. The worker authenticates and authorizes it.
 #[derive(Clone)]
 pub(crate) struct Caller {
     pub(crate) address: SocketAddr,
-    /// Without one it is the default user, if that needs no password.
+    /// `None` means the default user, provided that user needs no password.
     pub(crate) login: Option<Proof>,
 }
 
-/// How a caller shows who it is.
+/// How a caller authenticates.
 #[derive(Clone)]
 pub(crate) enum Proof {
     Password(Guess),
-    /// The name in a certificate of the clients' authority, which TLS has verified.
+    /// The name in a client certificate that TLS has verified against the clients' CA.
     Certificate(Arc<str>),
 }
 
@@ -50,13 +52,13 @@ struct Call {
     _place: Arc<OwnedSemaphorePermit>,
 }
 
-/// The way to a worker's [`Calls`].
+/// The sending end of a worker's [`Calls`].
 #[derive(Clone)]
 pub(crate) struct Inlet {
-    /// The places of the lines bound it.
+    /// Bounded by the permits of the dispatchers.
     queue: Sender<Call>,
     waker: Arc<Waker>,
-    /// The worker has been woken, and has yet to look. Further calls then save the system call.
+    /// Set while a wake-up of the worker is pending, so that further calls can skip the system call.
     is_woken: Arc<AtomicBool>,
 }
 
@@ -69,12 +71,12 @@ impl Inlet {
     }
 }
 
-/// A front end's way to the workers, which take its calls in turn.
+/// Distributes a front end's calls over the workers, round robin.
 pub(crate) struct Line {
     workers: Vec<Inlet>,
     calls: AtomicUsize,
     places: Arc<Semaphore>,
-    /// How long a caller waits for a place, and for each outcome.
+    /// How long a caller waits for a permit, and for each outcome.
     patience: Duration,
 }
 
@@ -89,12 +91,13 @@ impl Line {
         }
     }
 
-    /// A call of one request.
+    /// Makes a call with a single request, and waits for the outcome.
     pub(crate) async fn call(&self, caller: Caller, request: Request) -> Outcome {
         self.stream(caller, vec![request]).await?.take().await
     }
 
-    /// A call of several requests. Each is judged when it begins, and begins whatever the outcome of the one before.
+    /// Starts a call with several requests. Each is authorized when it starts, and starts even if the previous one
+    /// failed.
     pub(crate) async fn stream(&self, caller: Caller, requests: Vec<Request>) -> Result<Outcomes, Failed> {
         let Ok(Ok(place)) = timeout(self.patience, Arc::clone(&self.places).acquire_owned()).await else {
             return Err(Fault::Unavailable.because("BUSY too many requests under way; nothing was done"));
@@ -131,7 +134,7 @@ pub(crate) struct Outcomes {
 }
 
 impl Outcomes {
-    /// `None` behind the last one, and behind one that the worker has not given.
+    /// The next outcome. Returns `None` after the last one, and after the worker has timed out or stopped.
     pub(crate) async fn next(&mut self) -> Option<Outcome> {
         if self.left == 0 {
             return None;
@@ -151,7 +154,7 @@ impl Outcomes {
             Ok(None) => "has stopped",
             Err(_) => "has not answered in time",
         };
-        // A late outcome would be taken for that of the next request.
+        // A late outcome would be mistaken for the outcome of the next request.
         self.left = 0;
         self.from_worker.close();
         Err(Fault::Unknown.because(format!(

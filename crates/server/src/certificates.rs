@@ -1,4 +1,4 @@
-//! The node's certificates and secrets. A thread reads them again when they change.
+//! The node's certificates and secrets, with a thread that reloads them when their files change.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -33,7 +33,7 @@ impl Certificates {
     }
 }
 
-/// Until the node has stopped.
+/// Polls the files until the node stops.
 fn watch(certificates: &Weak<Certificates>, files: &NodeFiles, mut loaded: Vec<u8>) {
     let mut told = String::new();
     loop {
@@ -52,7 +52,7 @@ fn watch(certificates: &Weak<Certificates>, files: &NodeFiles, mut loaded: Vec<u
                 tracing::info!("certificates read again");
             }
             Err(error) if error.to_string() == told => {}
-            // For example, the certificate was replaced and its key not yet.
+            // For example, the certificate has been replaced but its key has not yet.
             Err(error) => {
                 tracing::warn!(%error, "changed certificates cannot be used; the earlier ones stay");
                 told = error.to_string();

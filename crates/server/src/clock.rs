@@ -1,4 +1,4 @@
-//! The two clocks of a node.
+//! The node's monotonic and wall clocks, and a periodic timer.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -13,14 +13,14 @@ pub(crate) fn now() -> Times {
     Times { mono_us, wall_ms }
 }
 
-/// The monotonic clock. It counts suspension (`CLOCK_BOOTTIME`), because a suspended machine's lease must have run out
-/// when it wakes (L1).
+/// The monotonic clock. It keeps counting while the machine is suspended (`CLOCK_BOOTTIME`), so that a leader lease has
+/// expired when the machine resumes (L1).
 pub(crate) fn mono_us() -> u64 {
     let boot = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
     boot.tv_sec.unsigned_abs() * 1_000_000 + boot.tv_nsec.unsigned_abs() / 1000
 }
 
-/// Something that is due at once, and then after each period.
+/// A periodic timer. It is due immediately, and then after each period.
 pub(crate) struct Every {
     period_us: u64,
     next_us: u64,
@@ -34,7 +34,7 @@ impl Every {
         }
     }
 
-    /// If so, the next period begins now and not when this one ended: two times are never closer than a period.
+    /// Whether the timer is due. If so, the next period starts now, so two firings are never less than a period apart.
     pub(crate) fn is_due(&mut self, now_us: u64) -> bool {
         let is_due = now_us >= self.next_us;
         if is_due {

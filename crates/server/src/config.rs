@@ -1,8 +1,8 @@
 //! The settings of a node.
 //!
-//! `settings.rs` declares them. Flags come before environment variables (`QUORATE_*`), these before one TOML file, that before
-//! the defaults. clap merges the first two into one [`ConfigLayer`], the file is read into another, and
-//! [`ServerConfig::resolve`] lays them over each other, fills in the defaults and checks the values. Nothing is opened or bound
+//! `settings.rs` declares them. The order of precedence is: flags, environment variables (`QUORATE_*`), one TOML file,
+//! defaults. clap merges the first two into one [`ConfigLayer`], and the file is read into another.
+//! [`ServerConfig::load`] overlays them, fills in the defaults and validates the values. Nothing is opened or bound
 //! here.
 
 use std::hash::Hasher as _;
@@ -32,7 +32,7 @@ pub use values::{
     RoleList,
 };
 
-/// The first membership, agreed among its members by flags.
+/// The initial members of a cluster, which all of them are given as flags.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Bootstrap {
     /// Sorted by id; distinct.
@@ -41,15 +41,16 @@ pub struct Bootstrap {
     pub token: String,
     /// Shards of the new cluster; part of the cluster's id.
     pub shards: u32,
-    /// Replicas of each shard, if there are as many members; part of the cluster's id if there are more.
+    /// Replicas of each shard, limited by the number of members. Part of the cluster's id if there are more members
+    /// than replicas.
     pub replicas: u32,
 }
 
 impl Bootstrap {
-    /// The cluster's id, the same on every member that was told the same.
+    /// The cluster's id. All members with the same flags compute the same id.
     ///
-    /// The token, the store ids, the number of shards and, if it leaves a choice, that of replicas count, the addresses
-    /// do not: the members must agree on who they are, on how the key space is cut and on who holds what, but may know
+    /// The id covers the token, the store ids, the number of shards and, if there are more members than replicas, the
+    /// number of replicas. Members must agree on all of these. It does not cover addresses, because members may know
     /// each other by different names, and a cluster that moves to other ports stays the same cluster.
     pub fn cluster_id(&self) -> ClusterId {
         // Keys and layout are part of the meaning of existing data directories: never change them.
@@ -70,45 +71,48 @@ impl Bootstrap {
 /// Where a key space is served by gRPC.
 #[derive(Clone, PartialEq, Debug)]
 pub struct GrpcPort {
-    /// The key space whose regions the scheduler's calls tell there.
+    /// The key space whose regions the placement driver (PD) calls report on this port.
     pub space: quorate_proto::KeySpace,
     /// The address that is bound.
     pub listen: SocketAddr,
-    /// The address that clients are told.
+    /// The address that is advertised to clients.
     pub advertised: HostPort,
 }
 
-/// Everything that a node needs to know before it opens its data directory. Checked: every value is in its range.
+/// The validated configuration: everything that a node needs before it opens its data directory.
 ///
-/// The fields are what several settings say together; the others are in [`Settings`], and are read as `config.tick_ms`.
+/// The fields here are derived from several settings. All other settings are in [`Settings`], and can be read directly,
+/// as in `config.tick_ms`.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ServerConfig {
     /// Data directory.
     pub data: PathBuf,
-    /// This store's id; `None`: the data directory says. Always present with `bootstrap`, and then a member.
+    /// This store's id; `None` takes it from the data directory. With `bootstrap` it is always set, and is one of the
+    /// members.
     pub store_id: Option<StoreId>,
     /// How to form the cluster with others if the data directory is empty.
     pub bootstrap: Option<Bootstrap>,
     /// The nodes to join if the data directory is empty; never with `bootstrap`. With neither, an empty directory becomes
     /// a cluster of one store.
     pub join: Vec<HostPort>,
-    /// What the controller is told of this store, such as its zone.
+    /// The labels that this store reports to the controller, such as its zone.
     pub labels: quorate_proto::Labels,
-    /// The address that clients are told (MOVED, CLUSTER SLOTS).
+    /// The address that is advertised to clients (MOVED, CLUSTER SLOTS).
     pub advertise_listen: HostPort,
-    /// The address that other nodes are told.
+    /// The address that is advertised to other nodes.
     pub advertise_peer: HostPort,
-    /// The address that tools are told.
+    /// The HTTP address that is advertised to tools.
     pub advertise_http: HostPort,
-    /// Which of the three have the name of this machine because nothing better was given: good for a node alone.
+    /// Which of the three advertised addresses fell back to the machine's host name. That is allowed only for a node
+    /// without peers.
     pub guessed: Vec<&'static str>,
     /// The ports for gRPC, if any.
     pub grpc: Vec<GrpcPort>,
-    /// The keys that were not left to their defaults.
+    /// The keys that were set explicitly.
     given: Vec<&'static str>,
     /// Certificates and passwords.
     pub security: Security,
-    /// The settings that stand for themselves.
+    /// The settings that are used as they are.
     pub settings: Settings,
 }
 
@@ -133,7 +137,7 @@ pub enum ConfigError {
         #[source]
         source: std::io::Error,
     },
-    /// The file is not TOML, has a key that does not exist, or a value of a wrong kind.
+    /// The file is not TOML, has an unknown key, or has a value of the wrong type.
     #[error("configuration file {path}, line {line}: {reason}", path = path.display())]
     File {
         /// The file.
@@ -143,13 +147,13 @@ pub enum ConfigError {
         /// What is wrong.
         reason: String,
     },
-    /// A value that may hold a secret, or a file of one, cannot be used. It is not quoted.
+    /// A value or file that may contain a secret cannot be used. The message does not quote it.
     #[error("{0}")]
     Unusable(String),
     /// A value is missing that has no default.
     #[error("{what} is missing: {cure}")]
     Missing {
-        /// What.
+        /// What is missing.
         what: &'static str,
         /// How to give it.
         cure: &'static str,
@@ -159,14 +163,14 @@ pub enum ConfigError {
     Invalid {
         /// The key; the flag is the same with dashes.
         name: &'static str,
-        /// As given.
+        /// The value as it was given.
         value: String,
         /// What would be right.
         rule: String,
     },
 }
 
-/// Refuses a data directory such as `~/db`, unless there is a directory of just that name. Only a shell knows what `~` means.
+/// Refuses a data directory such as `~/db`, unless a directory with that literal name exists. Only a shell expands `~`.
 pub fn check_tilde(data: &Path) -> Result<(), ConfigError> {
     if !data.starts_with("~") || data.exists() {
         return Ok(());
@@ -179,13 +183,13 @@ pub fn check_tilde(data: &Path) -> Result<(), ConfigError> {
 }
 
 impl ServerConfig {
-    /// Flags and environment over the file, if there is one, over the defaults.
+    /// Overlays flags and environment (`layer`) on the file, if there is one, and on the defaults.
     pub fn load(layer: ConfigLayer, file: Option<&Path>) -> Result<Self, ConfigError> {
         let below = file.map(ConfigLayer::from_file).transpose()?.unwrap_or_default();
         Self::resolve(layer.over(below))
     }
 
-    /// Each key with its value as a flag would give it, if it has one. Secrets are hidden. `layer` is what this
+    /// Lists each key with its effective value in flag syntax, if it has one. Secrets are hidden. `layer` is what this
     /// configuration was resolved from.
     #[must_use]
     pub fn in_force(&self, layer: &ConfigLayer) -> Vec<(&'static str, Option<String>)> {

@@ -1,15 +1,16 @@
-//! Client connections: sockets and their sessions.
+//! The client connections of a worker: non-blocking sockets, each with its RESP session.
 //!
 //! Readiness is edge-triggered: the kernel reports once that a socket has become readable or writable, and not again
-//! until that has been used up. So each connection remembers what was reported (`readable`, `blocked`), whether its
-//! session needs it at that moment or not. Connections that can go on without another event are in lists
-//! ([`Connections::unfinished`]), which the reactor works through before it waits again.
+//! until a read or write would block. So each connection remembers its readiness (`readable`, `blocked`), even if its
+//! session cannot use it yet. Connections that can make progress without another event are kept in lists
+//! ([`Connections::unfinished`]), which the reactor works through before it polls again. A turn (one iteration of the
+//! event loop) reads and writes a limited amount per connection, so that no connection delays the others for long.
 //!
-//! A turn reads and writes only a limited amount per connection, so that no connection delays the others for long.
+//! If a client does not read its replies, its input is buffered, within limits per client and per node (`stall`). If
+//! the server ends a session, the connection stays open until the client has had time to read the reason.
 //!
-//! The input of a client that does not read its replies is read ahead, within limits for each client and for all
-//! together (`stall`). If the server ends a session, the connection stays open until the client has had time to read
-//! why.
+//! A connection's *place* (`at`) is its index in the table of [`Connections`]. Places are reused, so anything that
+//! outlives a turn refers to a connection by its id.
 
 mod drain;
 mod stall;
@@ -36,12 +37,13 @@ const READ_BYTES: usize = 64 << 10;
 const READS_PER_TURN: usize = 4;
 /// Bytes that are written to a connection at a time, for the same reason.
 const WRITE_BYTES: usize = 1 << 20;
-/// The low bits of a connection's id are its place and its worker. The others count how often the place was used.
+/// The low bits of a connection's id encode its place and its worker. The high bits count how often the place was
+/// reused.
 const PLACE_BITS: u32 = 20;
-/// Places of all workers together.
+/// The number of places of all workers together.
 pub(crate) const PLACES: usize = 1 << PLACE_BITS;
-/// A place is used again only when at least this many are free, and then the one that has been free longest. So an id
-/// comes back only after four million connections, when no answer to a request of the old one can be left.
+/// A place is reused only when at least this many are free, and the one that has been free longest goes first. So an id
+/// repeats only after four million connections, when no reply for the old connection can be outstanding.
 const FREE_PLACES_MIN: usize = 1024;
 /// A client that is silent for this long gets a TCP keepalive probe.
 const KEEPALIVE: Duration = Duration::from_secs(300);
@@ -53,21 +55,20 @@ pub(crate) fn tune(socket: &TcpStream) -> io::Result<()> {
     Ok(rustix::net::sockopt::set_socket_keepalive(socket, true)?)
 }
 
-/// One connection.
 pub(crate) struct Connection {
     socket: Stream<TcpStream>,
     pub(crate) session: ClientSession,
     id: u32,
-    /// Later connections have greater ones.
+    /// The answer to CLIENT ID. It increases with each connection.
     number: u64,
     /// There may be more to read.
     readable: bool,
-    /// The end of the input, or an error, follows the data that can be read. The kernel reports it together with the
-    /// last data and not again, so reading goes on until it is found.
+    /// An EOF or error follows the readable data. The kernel reports it only once, together with the last data, so
+    /// reading must continue until it is reached.
     ending: bool,
     /// The client will send no more.
     ended: bool,
-    /// The socket is of no use in either direction any more.
+    /// The socket has failed in both directions.
     broken: bool,
     /// The last write filled the socket.
     blocked: bool,
@@ -75,11 +76,11 @@ pub(crate) struct Connection {
     dirty: bool,
     /// In the list of connections to read.
     queued: bool,
-    /// The client was refused, and only gets the reason.
+    /// The client was refused, and only gets the error message.
     refused: bool,
-    /// Bytes that it held when they were last counted.
+    /// The memory that the session used when it was last measured.
     held: usize,
-    /// Whether a command blocked it then.
+    /// Whether the session was waiting in a blocking command at that time.
     waits: bool,
     stall: Stall,
 }
@@ -96,12 +97,13 @@ pub(crate) struct Connections {
     queued: Vec<usize>,
     /// Connections that every tick checks; see [`stall`].
     watched: Vec<usize>,
-    /// Connections that may be [`strangers`], by number: the place, and the first tick that saw it.
+    /// Connections that may still be [`unauthenticated`], by number: the place, and the time of the first tick that saw
+    /// it.
     newcomers: BTreeMap<u64, (usize, Option<u64>)>,
-    /// Reads of this turn that may have worked on a handshake.
+    /// Reads in this turn that may have worked on a TLS handshake.
     handshakes: usize,
     pub(crate) handshakes_failed: u64,
-    /// Connections that a command blocks.
+    /// Connections that wait in a blocking command.
     blocked_clients: usize,
     /// The subscriptions of connections that were closed, until the reactor takes them.
     pub(crate) unsubscribed: Vec<(u32, Topic)>,
@@ -111,10 +113,10 @@ pub(crate) struct Connections {
     /// Open connections that were refused.
     refused: usize,
     worker: Worker,
-    /// Bytes that all connections hold, and the limit.
+    /// The memory that this worker's connections use, and the limit for all workers together.
     held: usize,
     held_max: usize,
-    /// Bytes that the connections of the other workers hold.
+    /// The memory that the other workers' connections use.
     pub(crate) held_by_others: usize,
     bytes_in: u64,
     bytes_out: u64,
@@ -122,7 +124,7 @@ pub(crate) struct Connections {
 }
 
 impl Connections {
-    /// `held_max` limits the bytes that the connections of all workers hold together.
+    /// `held_max` limits the memory of the connections of all workers together.
     pub(crate) fn new(first_token: usize, held_max: usize, worker: Worker) -> Self {
         Self {
             first_token,
@@ -150,7 +152,7 @@ impl Connections {
         }
     }
 
-    /// Adds an accepted socket, with its answer to CLIENT ID and its address. Returns its place.
+    /// Adds an accepted socket, with its CLIENT ID number and its peer address. Returns its place.
     pub(crate) fn add(
         &mut self,
         mut socket: Stream<TcpStream>,
@@ -211,12 +213,12 @@ impl Connections {
         self.refused
     }
 
-    /// For how many connections there are ids on all workers, beside so many refused ones on each.
+    /// How many connections fit into the id space of all workers, if each worker also keeps `refused` refused ones.
     pub(crate) fn most(&self, refused: usize) -> usize {
         PLACES - self.worker.count * (FREE_PLACES_MIN + refused + 1)
     }
 
-    /// What the connections add to their worker's tally.
+    /// The connections' part of the worker's tally.
     pub(crate) fn tally(&self) -> Tally {
         Tally {
             open: self.open as u64,
@@ -235,7 +237,7 @@ impl Connections {
         id as usize % PLACES % self.worker.count
     }
 
-    /// Tells a new connection why it is refused.
+    /// Sends a new connection the reason why it is refused.
     pub(crate) fn refuse(&mut self, at: usize, why: &str) {
         if let Some(connection) = self.get(at) {
             connection.refused = true;
@@ -260,7 +262,7 @@ impl Connections {
             .map(|_| at)
     }
 
-    /// Its session.
+    /// The session of the connection with this id.
     pub(crate) fn session(&self, id: u32) -> Option<&ClientSession> {
         Some(&self.places[self.place_of(id)?].as_ref()?.session)
     }
@@ -270,7 +272,7 @@ impl Connections {
         0..self.places.len()
     }
 
-    /// The place of the connection with this answer to CLIENT ID.
+    /// The place of the connection with this CLIENT ID.
     pub(crate) fn place_of_number(&self, number: u64) -> Option<usize> {
         let has_it = |place: &Option<Box<Connection>>| {
             place
@@ -284,7 +286,7 @@ impl Connections {
         self.places.get_mut(at)?.as_deref_mut()
     }
 
-    /// Remembers what the kernel reports of a connection.
+    /// Records a readiness event.
     pub(crate) fn note(&mut self, event: &Event) {
         let Some(at) = event.token().0.checked_sub(self.first_token) else {
             return;
@@ -326,7 +328,7 @@ impl Connections {
         }
     }
 
-    /// Whether a connection can go on without a further event, or a closed one still has subscriptions to end.
+    /// Whether a connection can make progress without another event, or a closed one still has subscriptions to remove.
     pub(crate) fn unfinished(&self) -> bool {
         !self.queued.is_empty() || !self.dirty.is_empty() || !self.unsubscribed.is_empty()
     }
@@ -423,12 +425,12 @@ impl Connections {
             let full = !connection.session.can_run();
             self.bytes_out += connection.write();
             let session = &mut connection.session;
-            // There is room for more replies, so the session continues with the input that it has not parsed yet.
+            // The output has capacity again, so the session continues with the input that it has not parsed yet.
             let resumes = full && session.can_run();
             let drained = session.output().is_empty();
             let over = session.closing() && drained;
-            // A client that will send no more still gets its replies, whether it reads them or not. If it does not, the
-            // first one breaks the connection.
+            // A client that has closed its sending side still gets its replies. If it is gone entirely, the first write
+            // fails and breaks the connection.
             let gone = connection.ended && session.idle() && !resumes;
             let done = over && (connection.ended || !session.ended_by_server());
             if connection.broken && !session.has_unsent() || done || gone || may_close && drained {

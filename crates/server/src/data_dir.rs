@@ -1,4 +1,4 @@
-//! A store's directory: which store it belongs to, and how it is formatted.
+//! A store's data directory: its lock, its identity, and crash-safe formatting.
 //!
 //! ```text
 //! DIR/LOCK         locked while a process uses the directory
@@ -10,7 +10,7 @@
 //! DIR/engine/      the state engine
 //! ```
 //!
-//! `held_store.rs` keeps a file beside the directory.
+//! `held_store.rs` keeps one more file, next to the directory.
 //!
 //! `STORE.formatting` exists while the directory is being formatted. After a crash in that time there is no `STORE`,
 //! and the next start formats again: the store has acknowledged nothing yet.
@@ -24,7 +24,7 @@ use quorate_storage::disk::whole_file;
 use quorate_storage::{ClusterId, Identity, Incarnation, StoreId};
 
 const MAGIC: &[u8; 8] = b"QUORSTOR";
-/// In version 1 the state engine's directory is one of fjall.
+/// The format version. In version 1 the state engine's directory has the format of the `fjall` crate.
 const VERSION: u32 = 2;
 /// From this version on the directory may have the logs of several workers.
 const VERSION_OF_WORKERS: u32 = 3;
@@ -34,7 +34,7 @@ const BYTES: usize = 8 + 4 + 16 + 8 + 16 + 4;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DataDirError {
-    /// The device failed.
+    /// An I/O operation failed.
     #[error("{path}: {source}")]
     Io {
         /// The file.
@@ -57,13 +57,13 @@ pub enum DataDirError {
         /// The directory.
         path: PathBuf,
     },
-    /// A directory with other files in it.
+    /// The directory contains other files, and no store.
     #[error("{path}: not a store's directory (it has no STORE file), and not an empty or a new one")]
     NotAStore {
         /// The directory.
         path: PathBuf,
     },
-    /// A file stands where the directory is to be.
+    /// The path is a file.
     #[error("{path}: is a file, not a directory")]
     IsFile {
         /// The file.
@@ -83,9 +83,9 @@ pub enum DataDirError {
     HeldStore {
         /// The directory.
         path: PathBuf,
-        /// What it held.
+        /// The store that it held.
         held: String,
-        /// The file that says so.
+        /// The marker file that records this.
         memory: PathBuf,
     },
     /// A new store cannot choose its id (P7).
@@ -186,15 +186,15 @@ impl DataDir {
     pub(crate) fn identity(&self) -> Result<Option<Identity>, DataDirError> {
         let identity = identity_in(&self.path)?;
         if identity.is_some() {
-            // A crash may have left the marker. It must not stay: if STORE is lost later, the marker would say that
-            // nothing in the directory is worth keeping.
+            // A crash may have left the marker behind. It must go: if STORE were lost later, the marker would make the
+            // next start wipe the directory.
             self.remove_marker()?;
         }
         Ok(identity)
     }
 
-    /// The incarnation under which this directory asks a cluster for an id: `fresh` at first, and the same one after a
-    /// crash, so that the store does not get two ids.
+    /// The incarnation with which this directory asks a cluster for a store id. It is `fresh` the first time and is
+    /// reused after a crash, so that the store does not get two ids.
     pub(crate) fn joining_incarnation(&self, fresh: Incarnation) -> Result<Incarnation, DataDirError> {
         let path = self.path.join("JOINING");
         match fs::read_to_string(&path) {
@@ -241,13 +241,13 @@ impl DataDir {
         self.remove_marker()
     }
 
-    /// Gives a store this program's format version, before its engine is opened and taken over. From then on older
-    /// programs refuse the directory, in which they would find no engine.
+    /// Raises the directory to this program's format version, before the engine is opened and converted. Older
+    /// programs, which would find no engine, then refuse the directory.
     pub(crate) fn upgrade(&self, identity: &Identity) -> Result<(), DataDirError> {
         self.raise_version(identity, VERSION)
     }
 
-    /// Likewise before the log is divided among workers. Older programs would find no log.
+    /// Raises the format version before the log is divided among workers. Older programs would find no log.
     pub(crate) fn upgrade_for_workers(&self, identity: &Identity) -> Result<(), DataDirError> {
         self.raise_version(identity, VERSION_OF_WORKERS)
     }
@@ -255,7 +255,7 @@ impl DataDir {
     fn raise_version(&self, identity: &Identity, version: u32) -> Result<(), DataDirError> {
         let found = fs::read(self.path.join("STORE")).unwrap_or_default();
         if (version..=VERSION_OF_WORKERS).any(|version| found == encode(identity, version)) {
-            // The last process may have died before the new name was durable.
+            // The previous process may have died before the rename was durable.
             return self.sync_dir();
         }
         self.replace("STORE", &encode(identity, version))
@@ -297,7 +297,7 @@ impl DataDir {
     }
 }
 
-/// Creating the directory would fail with `File exists` in these cases.
+/// Gives a clear error in the cases where creating the directory would fail with `File exists`.
 fn check_kind(path: &Path) -> Result<(), DataDirError> {
     // The link probably leads to a disk that is not mounted.
     if path.is_symlink() && !path.exists() {
@@ -354,8 +354,8 @@ pub(crate) fn peers_in(dir: &Path) -> Result<BTreeMap<StoreId, String>, DataDirE
         })
 }
 
-/// Whether a directory contains only the lock, what a file system puts at its root, and what a store that asks for an
-/// id writes. A missing directory counts as empty.
+/// Whether a directory contains nothing but the lock, `lost+found` and the files of a pending join. A missing directory
+/// counts as empty.
 pub(crate) fn is_empty(path: &Path) -> io::Result<bool> {
     let entries = match fs::read_dir(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),

@@ -1,22 +1,23 @@
-//! File descriptors: raises their limit, and limits clients if it is still too low. Also opens listening sockets.
+//! Budgets file descriptors: raises the process's limit, and caps the number of clients if it is still too low. Also
+//! opens listening sockets.
 //!
-//! The usual soft limit, 1024, is for programs that use `select`. A node without descriptors can neither begin a
-//! segment of its log nor sync its engine's journal, and stops. So clients get only what it can spare.
+//! The usual soft limit of 1024 exists for programs that use `select`. A node that runs out of descriptors can neither
+//! start a log segment nor sync its engine, and stops. So clients get only what the node can spare.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// What the node needs besides the segments of its log: the engine's tables (256), peers and connections that may
-/// become peers, HTTP, journals, threads.
+/// The descriptors that the node reserves besides its log segments: the engine's tables (256), peer connections and
+/// their handshakes, HTTP, journals, threads.
 const OWN: u64 = 1024;
 
 /// How many connections may wait to be accepted. Linux limits that to `net.core.somaxconn`.
 const LISTEN_QUEUE: i32 = 4096;
 
-/// Opens a listening socket for a reactor. Clients come in bursts, above all after a restart. One that finds the queue
-/// full is accepted only when it tries again, a second later.
+/// Opens a non-blocking listening socket with a long backlog. Clients come in bursts, above all after a restart, and a
+/// client that finds the backlog full only retries a second later.
 pub(crate) fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
     let listener = TcpListener::bind(addr)?;
     rustix::net::listen(&listener, LISTEN_QUEUE)?;
@@ -40,7 +41,7 @@ pub(crate) fn raise() {
     }
 }
 
-/// How many of `wanted` clients there is room for, beside a log of so many segments.
+/// How many of the `wanted` clients the limit allows, given a log with this many segments.
 pub(crate) fn clients_max(wanted: usize, segments: u64) -> usize {
     let limit = getrlimit(Resource::Nofile).current;
     let room = limit.map_or(usize::MAX, |limit| room(limit, segments));
@@ -55,7 +56,7 @@ pub(crate) fn clients_max(wanted: usize, segments: u64) -> usize {
     room.min(wanted)
 }
 
-/// How many tables the engine keeps open: an eighth of the limit, as far as `clients` leave that.
+/// How many tables the engine keeps open: an eighth of the limit, or fewer if `clients` need the descriptors.
 pub(crate) fn tables_max(clients: usize) -> usize {
     tables(
         getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
@@ -74,7 +75,7 @@ fn room(limit: u64, segments: u64) -> usize {
     usize::try_from(limit - (OWN + segments).min(limit.div_ceil(2))).unwrap_or(usize::MAX)
 }
 
-/// How many connections of another kind may be open: `usual`, but at most one `share`th of the limit of open files.
+/// The connection limit for HTTP or gRPC: `usual`, but at most the open file limit divided by `share`.
 pub(crate) fn share(usual: usize, share: u64) -> usize {
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     usize::try_from(limit / share).map_or(usual, |most| most.clamp(1, usual))

@@ -1,6 +1,7 @@
-//! Names what does not fit the cluster when a change of the placement is refused.
+//! Explains why a placement change was refused, such as "there is no group 3".
 //!
-//! The controller's refusals contain no names, because they are kept as answers. The names come from what it lists.
+//! The controller's refusals name no groups or stores, because they are stored as session answers. This module
+//! reconstructs the details from the controller's config and list of stores.
 
 use serde_json::{Map, Value};
 
@@ -13,7 +14,7 @@ pub struct Listed<'a> {
     pub stores: &'a [Map<String, Value>],
 }
 
-/// What does not fit, for the arguments of `QUORATE PLACE`. Empty if everything that they name exists.
+/// The reasons why the arguments of `QUORATE PLACE` do not fit the cluster. Empty if everything that they name exists.
 #[must_use]
 pub fn explain(words: &[String], listed: Listed<'_>) -> Vec<String> {
     let mut found = Vec::new();

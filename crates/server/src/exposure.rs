@@ -1,14 +1,16 @@
-//! What an operator should know of a node's locks, for its log and `ctl status`.
+//! Security warnings for the node's log and `ctl status`: ports without authentication or encryption, and expiring
+//! certificates.
 
 use std::net::SocketAddr;
 
 use crate::config::ServerConfig;
 
 const DAY_S: u64 = 86_400;
-/// An expiry is announced so long before.
+/// How long before a certificate expires the warning begins.
 const NOTICE_S: u64 = 14 * DAY_S;
 
-/// `is_open`: clients need no login. `left_s`: how long the node's certificate is still valid.
+/// Lists the warnings. `is_open` means that clients need no login, and `left_s` is how long the node's certificate
+/// remains valid.
 pub(crate) fn warnings(config: &ServerConfig, is_open: bool, left_s: Option<u64>) -> Vec<String> {
     let security = &config.security;
     let is_exposed = |address: &SocketAddr| !address.ip().to_canonical().is_loopback();

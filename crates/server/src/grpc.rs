@@ -1,7 +1,7 @@
 //! The gRPC ports: their sockets, TLS and threads. The protocol is in [`quorate_grpc`].
 //!
-//! There is a thread for each worker, and each takes connections from all ports. Its runtime runs tasks in the order in which
-//! they become ready, so the responses of one turn share a write.
+//! There are as many threads as workers, and each accepts connections on all ports. Its single-threaded runtime runs
+//! tasks in the order in which they become ready, so the responses from one reactor turn share a socket write.
 
 mod figures;
 mod map;
@@ -31,13 +31,13 @@ use crate::descriptors;
 use crate::run::RunError;
 use crate::status::Shared;
 
-/// Connections at a time. Under a low limit of open files they take at most a sixteenth of it.
+/// The most open connections. They also never take more than a sixteenth of the open file limit.
 const CONNECTIONS_MAX: usize = 2048;
-/// The most typed calls under way. More must wait.
+/// The most typed calls in progress. Further calls wait.
 const UNDER_WAY_MAX: usize = 512;
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
-/// The threads, each with what keeps it running. Dropping this stops them.
+/// The gRPC threads, each with a sender that keeps it running. Dropping this stops them.
 pub(crate) struct Threads(Vec<(oneshot::Sender<()>, JoinHandle<()>)>);
 
 impl Drop for Threads {
@@ -126,7 +126,7 @@ async fn accept(door: Arc<Door>, space: KeySpace, mut listener: TcpListener) {
         let (socket, address) = axum::serve::Listener::accept(&mut listener).await;
         if door.places.available_permits() > 0 {
             tokio::spawn(greet(Arc::clone(&door), space, socket, address));
-            // It takes its place meanwhile, and another thread may get the next connection.
+            // Lets the new task take its permit, and lets another thread accept the next connection.
             tokio::task::yield_now().await;
             continue;
         }

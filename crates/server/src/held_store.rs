@@ -1,7 +1,7 @@
-//! Remembers beside a data directory which store it holds.
+//! Guards against starting a new, empty cluster on a disk that is not mounted.
 //!
-//! If a directory is empty but held a store before, its disk is probably not mounted. The directory itself cannot tell,
-//! so `.NAME.quorate` in its parent does. If the parent is on the missing disk too, this does not help.
+//! An unmounted data directory looks empty. So a marker file in its parent, `.NAME.quorate`, records which store the
+//! directory holds. This does not help if the parent is on the missing disk too.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -12,7 +12,7 @@ use quorate_storage::disk::whole_file;
 
 use crate::data_dir::DataDirError;
 
-/// The file beside a data directory.
+/// The marker file next to a data directory.
 pub(crate) struct HeldStore {
     dir: PathBuf,
     /// `None` if the directory has no parent, as `/`, or the parent does not exist.
@@ -20,7 +20,7 @@ pub(crate) struct HeldStore {
 }
 
 impl HeldStore {
-    /// For this directory, which need not exist.
+    /// The marker of this directory, which need not exist.
     pub(crate) fn beside(dir: &Path) -> Self {
         Self {
             dir: dir.to_owned(),
@@ -48,8 +48,8 @@ impl HeldStore {
         }
     }
 
-    /// Writes down which store the directory holds. A failure is only logged, because the node may have no rights
-    /// outside of its directory.
+    /// Records which store the directory holds. A failure is only logged, because the node may have no write permission
+    /// outside its directory.
     pub(crate) fn remember(&self, identity: &Identity) {
         let held = format!("store {} of cluster {}\n", identity.store, identity.cluster);
         let remembered = match &self.file {
@@ -76,8 +76,7 @@ impl HeldStore {
     }
 }
 
-/// `.NAME.quorate` beside the directory. Symbolic links are followed, so that all names of a directory lead to one
-/// file.
+/// The path of the marker. Symbolic links are followed, so that all names of a directory lead to the same file.
 fn file_beside(dir: &Path) -> io::Result<Option<PathBuf>> {
     let known = match fs::canonicalize(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => {

@@ -1,7 +1,7 @@
-//! The HTTP endpoint: a page for people, health, status, metrics, and the controller below `/v1` (`docs/http.md`).
+//! The HTTP endpoint: the status page, health checks, metrics, and the admin API under `/v1` (`docs/http.md`).
 //!
-//! It runs on its own thread with a single-threaded runtime. It reads the node's status from [`Shared`], and for all
-//! else it makes typed calls ([`crate::calls`]). So a slow or hostile HTTP client cannot delay the reactor.
+//! It runs on its own thread with a single-threaded runtime, so a slow or hostile HTTP client cannot delay a reactor.
+//! It reads the node's status from [`Shared`], and makes typed calls ([`crate::calls`]) for everything else.
 
 use std::io;
 use std::net::SocketAddr;
@@ -24,7 +24,7 @@ pub(crate) use node::line;
 use crate::descriptors;
 use crate::status::Shared;
 
-/// Connections at a time. Under a low limit of open files they take at most an eighth of it.
+/// The most open connections. They also never take more than an eighth of the open file limit.
 const CONNECTIONS_MAX: usize = 512;
 
 /// A running endpoint. Dropping it stops it.
@@ -53,7 +53,7 @@ impl Drop for HttpHandle {
     }
 }
 
-/// Binds `addr` and serves. Returns at once if the address cannot be bound, so that the caller can report it.
+/// Binds `addr` and starts the thread. Binding happens first, so that the caller can report a failure.
 pub(crate) fn spawn(addr: SocketAddr, shared: Arc<Shared>, door: Door) -> io::Result<HttpHandle> {
     let listener = descriptors::listen(addr)?;
     let addr = listener.local_addr()?;

@@ -3,7 +3,7 @@
 use quorate_client::resp::Reply;
 use serde_json::{Map, Value, json};
 
-/// A row, which has names and values in turn. `None` if the reply has another form.
+/// Converts an array of alternating names and values to an object. `None` if the reply has another shape.
 #[must_use]
 pub fn row(reply: &Reply) -> Option<Map<String, Value>> {
     let Reply::Array(fields) = reply else {
@@ -19,7 +19,7 @@ pub fn row(reply: &Reply) -> Option<Map<String, Value>> {
     fields.chunks_exact(2).map(field).collect()
 }
 
-/// A list of rows. `None` if the reply has another form.
+/// Converts an array of rows (see [`row`]) to objects. `None` if the reply has another shape.
 #[must_use]
 pub fn rows(reply: &Reply) -> Option<Vec<Map<String, Value>>> {
     match reply {

@@ -1,9 +1,11 @@
-//! Writes the Raft log: in the reactor while syncs are quick, and on a thread when they are slow, so that a slow disk
-//! delays neither reads nor heartbeats. Large writes always go to the thread. Very large ones are written in steps, and
-//! small batches of other shards are made durable in between (`queue`).
+//! Writes and syncs a worker's Raft log (the write-ahead log), with one sync for all batches of a turn (group commit).
 //!
-//! Both sides write through one lock. Batches keep their order because the reactor writes only when the thread has
-//! nothing left to write.
+//! While syncs are quick, the reactor writes inline, which saves two thread wake-ups. When they are slow, a log thread
+//! takes over, so that the disk delays neither reads nor heartbeats. Large writes always go to the thread. Very large
+//! ones are written in steps, and small batches of other shards are made durable in between (`queue`).
+//!
+//! The reactor and the thread share the log through one lock. Batches keep their order because the reactor writes
+//! inline only when the thread has nothing left to write.
 
 mod queue;
 
@@ -34,9 +36,9 @@ const QUICK_US: u64 = 300;
 const OUTLIER_US: u64 = 2_000;
 /// Writes from this size on go to the thread: copying and syncing them takes longer than its wake-ups.
 const INLINE_BYTES_MAX: u64 = 256 << 10;
-/// Bytes written between two rounds of housekeeping.
+/// Bytes written between two rounds of housekeeping (freeing and preallocating segments).
 const MAINTAIN_BYTES: u64 = 8 << 20;
-/// The log is at rest if the thread has got no work for so long.
+/// The log counts as idle after the thread has had no work for this long.
 const REST_AFTER: Duration = Duration::from_secs(5);
 
 enum Work {
@@ -60,7 +62,7 @@ pub(crate) struct LogStats {
 pub(crate) struct LogWriter {
     shared: Arc<Shared>,
     placement: LogSync,
-    /// Whether the thread writes at present.
+    /// Whether writes currently go to the thread.
     on_thread: bool,
     work: Option<Sender<Work>>,
     written: Receiver<Written>,
@@ -71,7 +73,7 @@ pub(crate) struct LogWriter {
     overtaken: Vec<(LogToken, Vec<ShardId>)>,
     /// Bytes to be written until the next round of housekeeping.
     until_maintain: u64,
-    /// How long the reactor's last own write took; 0 if it had no sync.
+    /// How long the last inline write took; 0 if it needed no sync.
     pub(crate) inline_us: u64,
     thread: Option<JoinHandle<()>>,
 }
@@ -81,11 +83,11 @@ struct Shared {
     log: Mutex<RaftLog<PrefixedDisk<RealDisk>>>,
     /// Moving average of the time that a write with its sync takes.
     average_us: AtomicU64,
-    /// By duration, as in a [`Histogram`].
+    /// The number of syncs in each bucket of a [`Histogram`] of durations.
     syncs: [AtomicU64; BUCKETS],
     sync_us: AtomicU64,
     sync_us_max: AtomicU64,
-    /// The same since [`LogWriter::take_longest_sync_us`].
+    /// The longest sync since the last [`LogWriter::take_longest_sync_us`].
     recent_sync_us_max: AtomicU64,
     written_bytes: AtomicU64,
 }
@@ -142,7 +144,7 @@ impl LogWriter {
         let shared = Arc::clone(&self.shared);
         let bytes: u64 = batches.iter().map(|(_, batch)| batch_bytes(batch)).sum();
         self.place();
-        // During housekeeping the thread holds the lock. Then it also gets the write.
+        // During housekeeping the thread holds the lock, so the write goes to the thread.
         if !self.on_thread
             && bytes < INLINE_BYTES_MAX
             && self.submitted == self.reported
@@ -189,8 +191,8 @@ impl LogWriter {
         Ok(newest)
     }
 
-    /// Batches that [`LogWriter::completed`] has found durable before older ones, with their shards. Everything earlier
-    /// of these shards is durable too.
+    /// Takes the batches that [`LogWriter::completed`] found to be durable ahead of older ones, each with its shards.
+    /// All earlier writes of those shards are durable too.
     pub(crate) fn take_overtaken(&mut self) -> Vec<(LogToken, Vec<ShardId>)> {
         std::mem::take(&mut self.overtaken)
     }
@@ -292,7 +294,7 @@ impl Shared {
             .fetch_add(batch_bytes(batch), Ordering::Relaxed);
     }
 
-    /// `started_us`: when the write began that this sync completes. Returns the microseconds since then.
+    /// Syncs the log and records the duration. Returns the microseconds since `started_us`, when the write began.
     fn sync(&self, log: &mut RaftLog<PrefixedDisk<RealDisk>>, started_us: u64) -> Result<u64, LogError> {
         let syncing_us = clock::mono_us();
         log.sync()?;
@@ -302,7 +304,7 @@ impl Shared {
         self.sync_us.fetch_add(sync_us, Ordering::Relaxed);
         self.sync_us_max.fetch_max(sync_us, Ordering::Relaxed);
         self.recent_sync_us_max.fetch_max(sync_us, Ordering::Relaxed);
-        // Each measurement counts for an eighth.
+        // An exponential moving average with weight 1/8.
         let us = ended_us.saturating_sub(started_us);
         let old = self.average_us.load(Ordering::Relaxed);
         self.average_us
@@ -336,7 +338,7 @@ fn run(shared: &Shared, inbox: &Receiver<Work>, outbox: &Sender<Written>, wake: 
                         return;
                     }
                     crate::allocator::tidy();
-                    // Log GC frees the entries of idle shards with a few bytes, which ask for no housekeeping.
+                    // Log GC of idle shards writes too few bytes to trigger housekeeping.
                     Some(Work::Maintain)
                 }
                 Err(RecvTimeoutError::Disconnected) => return,

@@ -1,11 +1,11 @@
-//! How much memory there is, and how it is divided.
+//! Finds out how much memory the node may use, and divides it among scripts, the Raft log and the engine.
 
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
 
 use quorate_storage::engine::LsmOptions;
 
-/// Assumed where the system does not say.
+/// The memory that is assumed if the system does not report it.
 const BYTES_ASSUMED: u64 = 2 << 30;
 
 /// The memory that the node may use: the machine's, or what its container or service is allowed if that is less.
@@ -23,12 +23,13 @@ pub(crate) fn usable_bytes() -> u64 {
         .fold(machine, u64::min)
 }
 
-/// What the scripts that run at one time may take together.
+/// The memory limit for all running scripts together.
 pub(crate) fn for_scripts() -> u64 {
     usable_bytes() / 8
 }
 
-/// The same for what they write, publish and reply. It is copied once more on its way into the log.
+/// The memory limit for the effects of all scripts: what they write, publish and reply. Effects are copied once more on
+/// their way into the log.
 pub(crate) fn for_effects() -> u64 {
     usable_bytes() / 16
 }
@@ -38,31 +39,33 @@ pub(crate) fn for_log_mib(usable_bytes: u64) -> u64 {
     ((usable_bytes / 8) >> 20).clamp(16, 1024)
 }
 
-/// The default of `cache_bytes` in MiB, for each of so many nodes that share a machine.
+/// The default of `cache_bytes` in MiB, if `nodes` nodes share the machine.
 #[must_use]
 pub fn for_cache_mib(nodes: u64) -> u64 {
     ((usable_bytes() / 4 / nodes.max(1)) >> 20).clamp(8, 1 << 22)
 }
 
-/// The engine gets at most a quarter of `usable_bytes` for its cache, and as much for changes that wait for the disk.
+/// The engine's options. It gets at most a quarter of `usable_bytes` for its cache, and another quarter for unflushed
+/// memtables.
 pub(crate) fn for_engine(usable_bytes: u64, cache_bytes: u64) -> LsmOptions {
-    /// Writes wait from so many on: see [`LsmOptions::memtable_bytes`].
+    /// Writes stall when this many memtables are unflushed: see [`LsmOptions::memtable_bytes`].
     const MEMTABLES_MAX: u64 = 32;
     let share = usable_bytes / 4;
     let mut options = LsmOptions::caching(cache_bytes.min(share));
-    // In a larger one more writes replace each other, and are never sorted, flushed or merged.
+    // In a larger memtable more writes overwrite each other, and so are never sorted, flushed or compacted.
     let wanted = (cache_bytes / 64).clamp(options.memtable_bytes as u64, 64 << 20);
     options.memtable_bytes = (share / MEMTABLES_MAX).clamp(1 << 20, wanted) as usize;
-    // Two of them, each a little more than full, stay for reads after their flush.
+    // Two memtables, each slightly overfull, stay in memory for reads after their flush.
     let lacking = (options.memtable_bytes / 2 * 5).saturating_sub(LsmOptions::default().recent_bytes);
     options.recent_bytes += lacking;
     options.cache_bytes -= lacking as u64;
     options
 }
 
-/// Where the limits of the process's control group and of all above it are. A container sees its own group as the root.
+/// The files with the memory limits of the process's cgroup and of its ancestors. A container sees its own cgroup as
+/// the root.
 fn limit_files(groups: &str) -> Vec<PathBuf> {
-    // Version 2 names no controller, version 1 has a tree for each. Above `memory.high` Linux throttles the process.
+    // cgroup v2 names no controller; v1 has a tree for each. Above `memory.high` Linux throttles the process.
     let versions = [
         ("", "memory.max"),
         ("", "memory.high"),

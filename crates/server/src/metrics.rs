@@ -1,4 +1,4 @@
-//! A node's account of itself in Prometheus's text format.
+//! Renders the node's status in Prometheus's text format.
 
 use std::fmt::Write as _;
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,8 +12,8 @@ use crate::grpc;
 use crate::process::Usage;
 use crate::status::{NodeStatus, ShardRole, ShardRow, Shared};
 
-/// These gauges were released with `_count` at the end, which Prometheus keeps for histograms and summaries. Those names
-/// are served too, without a type: queries find them as before, and no tool takes them for part of a histogram.
+/// These gauges were released with the suffix `_count`, which Prometheus reserves for histograms and summaries. The old
+/// names are served too, untyped, so existing queries work and no tool takes them for part of a histogram.
 const ALSO_WITH_COUNT: [&str; 4] = [
     "quorate_client_connections_open",
     "quorate_peer_connected",
@@ -21,8 +21,8 @@ const ALSO_WITH_COUNT: [&str; 4] = [
     "quorate_store_session_answers",
 ];
 
-/// The account in Prometheus's text format. Names are `quorate_<component>_<what>_<unit>`, but for
-/// Prometheus's own `process_…`.
+/// All metrics in Prometheus's text format. Names are `quorate_<component>_<what>_<unit>`, except for the standard
+/// `process_…` metrics.
 #[must_use]
 pub fn prometheus(shared: &Shared) -> String {
     let mut out = Exposition::default();
@@ -93,12 +93,12 @@ impl Exposition {
         let _ = writeln!(self.text, "{name}{labels} {value}");
     }
 
-    /// What is not known has no line.
+    /// Writes no sample if the value is unknown.
     fn if_known(&mut self, name: &str, help: &str, value: Option<u64>) {
         self.family(name, help, value.map(|value| ("", value as f64)));
     }
 
-    /// Each of `labels` ends with a comma.
+    /// Each label in `labels` must end with a comma.
     fn histogram(&mut self, name: &str, labels: &str, histogram: &Histogram) {
         let bounds = BOUNDS_US.map(|us| (us as f64 / 1e6).to_string());
         let bounds = bounds.iter().map(String::as_str).chain(["+Inf"]);
@@ -399,7 +399,7 @@ mod tests {
         format!("| `{name}{label}` | {kind} | {help}")
     }
 
-    /// A row may go on behind the help text. That stays when the table is renewed, unless the help text has changed.
+    /// A row may have more text after the help. Regenerating the table keeps that text, unless the help has changed.
     #[test]
     fn the_page_has_what_is_declared() {
         let shared = Shared::new();

@@ -1,4 +1,5 @@
-//! Turns an empty directory into a store: one of the first members, one that joins a cluster, or a cluster of its own.
+//! Turns an empty directory into a store: by bootstrapping a cluster with others, by joining one, or as a single-store
+//! cluster.
 
 use std::io;
 use std::thread;
@@ -24,9 +25,9 @@ use crate::run::{Opened, RunError, open, random_u128};
 
 /// How long a peer may take to say whether it knows the store that is about to be formatted.
 const INQUIRY_TIMEOUT: Duration = Duration::from_millis(1500);
-/// How long a new store asks for an id. The cluster may be starting, too.
+/// How long a new store keeps asking for an id. The cluster may be starting, too.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long one node may take to answer that.
+/// How long one node may take to answer a join request.
 const JOIN_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(6);
 /// Pause between two rounds of requests.
 const JOIN_PAUSE: Duration = Duration::from_millis(500);
@@ -44,8 +45,9 @@ pub(crate) fn check(config: &ServerConfig) -> Result<(), RunError> {
     check_first_roles(&first, store, config)
 }
 
-/// Formats an empty directory, after [`check`] and [`ask_peers`]: writes the first state to the engine and then to the log,
-/// makes both durable, and then writes the identity (P4). Until then the node sends nothing but questions about its id.
+/// Formats an empty directory, after [`check`] and [`ask_peers`]. Writes the initial state to the engine and then to
+/// the log, makes both durable, and writes the identity last (P4). Until then the node sends nothing but questions
+/// about its id.
 pub(crate) fn format(dir: &DataDir, config: &ServerConfig) -> Result<Opened, RunError> {
     let incarnation = Incarnation(random_u128()?);
     if !config.join.is_empty() {
@@ -60,7 +62,8 @@ pub(crate) fn format(dir: &DataDir, config: &ServerConfig) -> Result<Opened, Run
         store,
         incarnation,
     };
-    // A store that is a majority by itself serves keys before it meets a peer, and must not renumber them then.
+    // A store that is a majority by itself serves keys before it meets a peer, so it cannot inherit the peer's
+    // numbering of databases.
     let needs_peers = first.stores.len() > 1 && first.replicas > 1;
     let numbering = if needs_peers {
         Inherited::Pending
@@ -70,7 +73,7 @@ pub(crate) fn format(dir: &DataDir, config: &ServerConfig) -> Result<Opened, Run
     format_as(dir, config, identity, Some(&first), numbering)
 }
 
-/// The first state of the cluster that a store begins, alone or with others, and the store's id.
+/// The initial state of the cluster that this store bootstraps, alone or with others, and the store's id.
 fn first_member(config: &ServerConfig) -> Result<(Bootstrap, StoreId), RunError> {
     match (&config.bootstrap, config.store_id) {
         (Some(bootstrap), Some(store)) => Ok((first_state(bootstrap.cluster_id(), bootstrap), store)),
@@ -91,7 +94,8 @@ fn first_member(config: &ServerConfig) -> Result<(Bootstrap, StoreId), RunError>
     }
 }
 
-/// Checks that a first member has the roles for the shards that it holds at first. A single node holds all of them.
+/// Checks that an initial member has the roles for the shards that it starts with. A single node starts with all
+/// shards.
 fn check_first_roles(first: &Bootstrap, own: StoreId, config: &ServerConfig) -> Result<(), RunError> {
     let roles = config.roles;
     let holds_controller = first.members()[0].iter().any(|(_, store)| *store == own);
@@ -117,7 +121,7 @@ fn check_first_roles(first: &Bootstrap, own: StoreId, config: &ServerConfig) -> 
     }
 }
 
-/// Formats the directory for this store. `first` is the first state, if the store is one of the first members.
+/// Formats the directory for this store. `first` is the cluster's initial state, if the store is an initial member.
 fn format_as(
     dir: &DataDir,
     config: &ServerConfig,
@@ -126,7 +130,7 @@ fn format_as(
     numbering: Inherited,
 ) -> Result<Opened, RunError> {
     dir.begin_format()?;
-    // A mode that is given holds only as long as it is given.
+    // An explicit `redis_mode` is not remembered: it applies only as long as it is given.
     let numbering = if config.is_given("redis_mode") {
         Inherited::Proxy
     } else {
@@ -156,7 +160,7 @@ fn format_as(
     open(dir, identity, config, config.workers)
 }
 
-/// The first state of a cluster. All first members begin with it.
+/// The initial state of a cluster, which is the same on all initial members.
 pub(crate) fn first_state(cluster: ClusterId, bootstrap: &config::Bootstrap) -> Bootstrap {
     Bootstrap {
         cluster,
@@ -266,9 +270,9 @@ fn ask_to_join(
     }
 }
 
-/// P7: an empty directory becomes a store only if none of the listed peers knows that store already. Peers that cannot
-/// be reached are ignored, because otherwise no cluster could begin. If one of them does know the store, it refuses it
-/// later.
+/// Fails if a listed peer already knows the store that is about to be formatted, because that store has then lost its
+/// data (P7). Unreachable peers are ignored, or no cluster could ever start. If one of them does know the store, it
+/// refuses the connection later.
 pub(crate) fn ask_peers(config: &ServerConfig, tls: Option<&PeerTls>) -> Result<(), RunError> {
     let (Some(bootstrap), Some(own)) = (&config.bootstrap, config.store_id) else {
         return Ok(());

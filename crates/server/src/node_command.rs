@@ -6,15 +6,15 @@ use quorate_resp::wire::RespValue;
 use quorate_storage::ShardId;
 use quorate_store::{Applied, ReplicaStatus};
 
-/// What a command asks.
+/// A parsed command.
 pub(crate) enum Question {
     Digest(ShardId),
     Status,
 }
 
-/// Reads a command. A faulty one gets the text of an error reply.
+/// Parses a command. The error is the text of the error reply.
 pub(crate) fn parse(command: &NodeCommand) -> Result<Question, String> {
-    // The first is QUORATE itself.
+    // The first argument is QUORATE itself.
     let args: Vec<&[u8]> = command.args.iter().skip(1).map(|arg| arg.as_ref()).collect();
     let (name, rest) = args
         .split_first()

@@ -1,8 +1,8 @@
-//! Reads the data directory of a node that does not run.
+//! Opens the data directory of a stopped node, for inspection and recovery tools.
 //!
 //! The directory is locked meanwhile, so that no node starts in it. The Raft log is read but not repaired: its files do
-//! not change. The state engine is opened as a node would open it, which may complete what the last process left half
-//! done, and takes over the engine of an older version.
+//! not change. The state engine is opened as a node would open it, which may finish what the last process left half
+//! done, and converts the engine of an older version.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,7 +23,7 @@ use crate::data_dir::{DataDir, DataDirError};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OfflineError {
-    /// It is in use, or is not a store's.
+    /// The directory is in use, or does not belong to a store.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
     /// A file cannot be read.
@@ -35,7 +35,7 @@ pub enum OfflineError {
         #[source]
         source: io::Error,
     },
-    /// The Raft log is another store's, newer than this program, or damaged where it begins.
+    /// The Raft log belongs to another store, is newer than this program, or is damaged at its start.
     #[error("{path}: {source}")]
     Log {
         /// Its directory.
@@ -44,7 +44,7 @@ pub enum OfflineError {
         #[source]
         source: OpenError,
     },
-    /// A shard cannot go on with the replica here.
+    /// A shard cannot be recovered from the local replica.
     #[error("shard {shard} cannot be recovered from this replica: {reason}")]
     CannotGoOn {
         /// The shard.
@@ -63,7 +63,7 @@ pub enum OfflineError {
     },
 }
 
-/// A store that does not run.
+/// The opened directory of a stopped store.
 pub struct Offline {
     dir: DataDir,
     identity: Identity,
@@ -129,12 +129,13 @@ impl Offline {
         inspect::shards(&self.engine, &self.recovered).map_err(|source| self.engine_failed(source))
     }
 
-    /// Makes shards go on with only their replicas here, all at once and durably (docs/adr/0006). `others` has the
-    /// standings of their replicas on other stores, by shard. `apart` are the databases with shards of their own.
+    /// Unsafe recovery: makes the local replicas the only members of their shards, atomically and durably
+    /// (docs/adr/0006). `others` has the state of the replicas on other stores, by shard. The last argument is the
+    /// databases that have dedicated shards.
     ///
     /// # Errors
     ///
-    /// If one of them cannot go on, in which case nothing changes, or if the engine cannot be written.
+    /// If one of the shards cannot be recovered, in which case nothing changes, or if the engine cannot be written.
     pub fn force(
         &mut self,
         reports: &[&ShardReport],

@@ -1,23 +1,24 @@
-//! The queues between the threads of a node's workers.
+//! The mailboxes through which a node's workers send each other messages and share their connection counts.
 //!
-//! One lock covers all of them. So what a worker posts in one go is there for all receivers at the same moment, and nothing
-//! that follows from a letter overtakes it on the way to a third worker (K4). It is held only to move a turn's letters.
+//! One lock covers all mailboxes, so the messages that a worker sends together reach all receivers at the same moment.
+//! That gives causal order: no consequence of a message can overtake it on the way to a third worker (K4). The lock is
+//! held only to move the messages of one turn.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mio::Waker;
 use quorate_store::Worker;
 
-/// A worker is stuck if it has not taken a letter for so long.
+/// A worker counts as stuck if a message has waited in its mailbox for this long.
 const STUCK_US: u64 = 1_000_000;
 
-/// So many connections beyond the limit may be on their way to a worker.
+/// The most connections beyond the node's limit that may be in transit to one worker.
 const BEYOND_MAX: u64 = 16;
 
-/// Declares what a worker counts, and the sum of it.
+/// Declares the fields of a `Tally`, and how two are added.
 macro_rules! tally {
     ($($(#[doc = $text:literal])* $field:ident,)+) => {
-        /// What a worker has counted, or several together.
+        /// The counters of one worker, or the sum for several.
         #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
         pub(crate) struct Tally {
             $($(#[doc = $text])* pub(crate) $field: u64,)+
@@ -32,15 +33,15 @@ macro_rules! tally {
 }
 
 tally! {
-    /// Connections that are open, those of them that were not refused, and those that a command blocks.
+    /// Connections that are open; open and not refused; waiting in a blocking command.
     open,
     served,
     blocked,
-    /// Connections that track keys.
+    /// Connections that track keys for client-side caching.
     tracking,
     /// Connections that may not have logged in.
     newcomers,
-    /// Bytes that connections hold.
+    /// The memory that connections use, in bytes.
     held,
     /// Totals since the start.
     accepted,
@@ -48,7 +49,7 @@ tally! {
     commands,
     bytes_in,
     bytes_out,
-    /// While the node stops: workers that still lead a shard, that have nothing left to wait for, that have ended.
+    /// During shutdown: workers that still lead a shard; that wait only for other workers; that have ended.
     leading,
     done,
     ended,
@@ -56,12 +57,12 @@ tally! {
 
 struct Mailbox<L> {
     letters: Vec<L>,
-    /// When the first of them was posted.
+    /// When the oldest waiting message was sent.
     since_us: u64,
-    /// Its worker waits for events, and has not been woken.
+    /// The worker is blocked in its poll, so the next message must wake it.
     is_asleep: bool,
     tally: Tally,
-    /// Connections that were ever meant for its worker.
+    /// The total number of connections that were assigned to the worker.
     assigned: u64,
 }
 
@@ -84,12 +85,12 @@ impl<L> State<L> {
     }
 }
 
-/// What a worker finds before it waits.
+/// What a worker finds when it checks its mailbox before polling.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Look {
     Nothing,
     Letters,
-    /// The node ends.
+    /// The node is ending.
     Closed,
 }
 
@@ -97,7 +98,7 @@ pub(crate) enum Look {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Assigned {
     pub(crate) worker: usize,
-    /// Otherwise it must close the connection of a stranger, or refuse this one.
+    /// If false, the worker must close an unauthenticated connection or refuse the new one.
     pub(crate) has_room: bool,
 }
 
@@ -107,7 +108,7 @@ pub(crate) struct Post<L> {
 }
 
 impl<L> Post<L> {
-    /// With a waker for each worker.
+    /// Creates a mailbox for each worker, given its waker.
     pub(crate) fn new(wakers: Vec<Arc<Waker>>) -> Self {
         let empty = |_| Mailbox {
             letters: Vec::new(),
@@ -125,7 +126,7 @@ impl<L> Post<L> {
         }
     }
 
-    /// Posts letters, each with the number of its receiver.
+    /// Sends messages, each paired with the number of the receiving worker.
     pub(crate) fn send(&self, letters: impl Iterator<Item = (usize, L)>, now_us: u64) {
         let mut to_wake = 0_u64;
         let mut state = self.lock();
@@ -141,7 +142,7 @@ impl<L> Post<L> {
         self.wake(to_wake);
     }
 
-    /// Takes a worker's letters into an empty list. Returns what the others have counted.
+    /// Moves a worker's messages into an empty list. Returns the sum of the other workers' tallies.
     pub(crate) fn take(&self, worker: Worker, into: &mut Vec<L>) -> Tally {
         let mut state = self.lock();
         let mailbox = &mut state.boxes[worker.number];
@@ -150,7 +151,7 @@ impl<L> Post<L> {
         state.others(worker)
     }
 
-    /// Takes what a worker has counted. If it `sleeps`, the next letter wakes it.
+    /// Publishes a worker's tally and checks its mailbox. If the worker `sleeps` next, a new message wakes it.
     pub(crate) fn look(&self, worker: Worker, tally: Tally, sleeps: bool) -> Look {
         let mut state = self.lock();
         let is_closed = state.is_closed;
@@ -163,7 +164,7 @@ impl<L> Post<L> {
         }
     }
 
-    /// Another worker that has not taken its letters for long.
+    /// Finds another worker that has not taken its messages for a long time.
     pub(crate) fn stuck(&self, worker: Worker, now_us: u64) -> Option<usize> {
         let state = self.lock();
         let is_stuck = |mailbox: &Mailbox<L>| {
@@ -174,8 +175,8 @@ impl<L> Post<L> {
             .find(|other| !state.is_closed && is_stuck(&state.boxes[*other]))
     }
 
-    /// Chooses the worker for a new connection: the one that has the fewest, or one with a stranger if the node has `most`
-    /// already. For the first worker, with what it has counted.
+    /// Chooses the worker for a new connection: the one with the fewest connections or, if the node already has `most`,
+    /// one that may have an unauthenticated connection to evict. Called by the first worker, with its current tally.
     pub(crate) fn assign(&self, own: Tally, most: u64) -> Assigned {
         let boxes = &mut self.lock().boxes;
         boxes[0].tally = own;
@@ -185,7 +186,7 @@ impl<L> Post<L> {
             let mailbox = &boxes[*worker];
             mailbox.tally.newcomers > 0 && mailbox.on_their_way() < BEYOND_MAX
         };
-        // Of two that are alike the first worker comes last, since it also has the peers.
+        // In a tie the first worker loses, since it also handles the peers.
         let workers = (0..boxes.len()).rev();
         let worker = if has_room {
             workers.min_by_key(load)
@@ -199,13 +200,13 @@ impl<L> Post<L> {
         Assigned { worker, has_room }
     }
 
-    /// Ends all workers at their next look.
+    /// Makes all workers end when they next check their mailbox.
     pub(crate) fn close(&self) {
         self.lock().is_closed = true;
         self.wake(u64::MAX);
     }
 
-    /// `workers` has a bit for each.
+    /// Wakes the workers whose bits are set.
     fn wake(&self, workers: u64) {
         for (_, waker) in self
             .wakers
@@ -213,13 +214,13 @@ impl<L> Post<L> {
             .enumerate()
             .filter(|(at, _)| workers >> at & 1 == 1)
         {
-            // If this fails, the worker looks at its next tick.
+            // If this fails, the worker finds its messages at its next tick.
             let _ = waker.wake();
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, State<L>> {
-        // Nothing under the lock can leave it half done.
+        // No code under the lock can leave the state inconsistent, so poisoning is ignored.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,10 +1,10 @@
-//! What the system reports of this process. It is read when a client asks for it.
+//! The resource usage of this process, read from `/proc` on demand.
 
 use quorate_resp::system::{CpuTimes, System};
 use rustix::process::{Resource, getrlimit};
 use serde::Serialize;
 
-/// What the process uses. `None` where the system does not say, or sets no limit.
+/// The resources that the process uses. `None` if the system does not report a value, or sets no limit.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(crate) struct Usage {
     pub(crate) cpu_s: f64,
@@ -28,7 +28,7 @@ impl Usage {
 }
 
 fn open_files() -> Option<u64> {
-    // From Linux 6.2 on the size is their number, which saves listing thousands of clients.
+    // Since Linux 6.2 the directory's size is the number of descriptors, which saves listing thousands of them.
     match std::fs::metadata("/proc/self/fd").ok()?.len() {
         0 => Some(std::fs::read_dir("/proc/self/fd").ok()?.count() as u64),
         count => Some(count),
@@ -58,7 +58,7 @@ impl System for ThisSystem {
     }
 }
 
-/// All are zero if the system does not say.
+/// Reads processor times from a `stat` file. They are zero if that fails.
 fn read_times(path: &str) -> CpuTimes {
     let stat = std::fs::read_to_string(path).unwrap_or_default();
     parse_times(&stat, rustix::param::clock_ticks_per_second() as f64).unwrap_or_default()

@@ -1,4 +1,7 @@
-//! The node's account of itself, gathered for [`crate::status`].
+//! Gathers the node's status for [`crate::status`].
+//!
+//! Each worker periodically builds a report of its shards and counters and sends it to the first worker, which adds
+//! them up and publishes the result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,20 +23,22 @@ use crate::status::{
 use crate::view::ViewKeeper;
 use crate::zones::Dependents;
 
-/// Microseconds between two accounts, and what each replica adds to that: gathering takes up to a microsecond
-/// for a replica, so it never takes more than a hundredth of a core.
+/// The interval between two reports, and what each replica adds to it. A replica takes up to a microsecond to report,
+/// so reporting never takes more than a hundredth of a core.
 const EVERY_US: u64 = 250_000;
 const EVERY_US_PER_REPLICA: u64 = 100;
-/// What each sleeping replica adds, and all of them, while none wakes and no route changes.
+/// What each hibernating replica adds to the interval, and the cap on the sum. Applies while no replica wakes and no
+/// route changes.
 const EVERY_US_PER_SLEEPER: u64 = 150;
 const SLEEPERS_US_MAX: u64 = 1_500_000;
-/// For how long a new store that knows all leaders waits for an absent store, without which the version cannot switch.
+/// How long a new store that knows all leaders waits for an absent store, without which the cluster version cannot
+/// rise.
 const VERSION_PATIENCE_US: u64 = 5_000_000;
 
-/// Gathers a worker's account from time to time. That of the first worker publishes the sum.
+/// Builds a worker's reports. On the first worker it also publishes the node's status.
 pub(crate) struct Publisher {
     shared: Arc<Shared>,
-    /// The newest account of each of the other workers, at the first.
+    /// On the first worker: the newest report of each other worker.
     accounts: BTreeMap<usize, Account>,
     serving: Serving,
     moves: Option<Moves>,
@@ -41,13 +46,13 @@ pub(crate) struct Publisher {
     /// Set while a new store waits for the newest version before it is ready.
     awaits_version_since_us: Option<u64>,
     next_us: u64,
-    /// How much later the next account may be while `changes` stay the same.
+    /// How much the next report may be delayed while `changes` stays the same.
     slack_us: u64,
-    /// The version of the routes and the count of wakes at the last account.
+    /// The version of the routes and the number of replica wake-ups at the last report.
     changes: (u64, u64),
 }
 
-/// What an account is read from.
+/// The parts of a worker that a report is read from.
 pub(crate) struct Sources<'a> {
     pub(crate) config: &'a ServerConfig,
     pub(crate) times: Times,
@@ -61,7 +66,7 @@ pub(crate) struct Sources<'a> {
     pub(crate) latencies: &'a Latencies,
 }
 
-/// A worker's part of the node's account.
+/// A worker's part of the node's status.
 pub(crate) struct Account {
     worker: usize,
     at_us: u64,
@@ -109,17 +114,17 @@ impl Publisher {
         &self.shared
     }
 
-    /// What follows for clients from the last account.
+    /// Takes the client failovers that the last published status calls for.
     pub(crate) fn take_moves(&mut self) -> Option<Moves> {
         self.moves.take()
     }
 
-    /// Takes the account of another worker.
+    /// Stores the report of another worker.
     pub(crate) fn take(&mut self, account: Account) {
         self.accounts.insert(account.worker, account);
     }
 
-    /// Gathers an account if it is time for one. Returns it if it has to go to the first worker.
+    /// Builds a report if one is due. Returns it if it must be sent to the first worker.
     pub(crate) fn account(&mut self, from: &Sources<'_>, counters: &mut Counters) -> Option<Account> {
         let (now_us, worker) = (from.times.mono_us, from.store.worker());
         let changes = (from.store.routes_version(), from.store.counters().wakes);
@@ -128,7 +133,7 @@ impl Publisher {
         }
         let replicas = from.store.status(from.times);
         let rows: Vec<ShardRow> = replicas.iter().map(shard).collect();
-        // Whoever waits for the node to be ready should not wait for an account as well.
+        // Report without a pause until the node is ready, so that readiness shows at once.
         let is_settled = self.shared.ready().is_ok();
         let pause_us = if is_settled { EVERY_US } else { 0 };
         self.next_us = now_us + pause_us + EVERY_US_PER_REPLICA * rows.len() as u64;
@@ -149,7 +154,7 @@ impl Publisher {
             return Some(account);
         }
         self.accounts.values().for_each(|other| account.add(other));
-        // If one worker says nothing, neither does the node, which is then not ready.
+        // If any worker's report is missing or stale, nothing is published, and the node stops being ready.
         if self.accounts.len() + 1 == worker.count && now_us < account.at_us + STALE_AFTER.as_micros() as u64
         {
             account.shards.sort_by_key(|row| row.shard);
@@ -205,8 +210,9 @@ impl Publisher {
         });
     }
 
-    /// A new store begins with the oldest version, which has strings only. Applications that start as soon as it is ready must
-    /// get all commands. Only a cluster that lacks one of its first nodes becomes ready without them.
+    /// Whether readiness must wait for the cluster version. A new store starts at the oldest version, which has only
+    /// strings, but applications that connect as soon as it is ready must get all commands. Only a cluster that lacks
+    /// one of its initial nodes becomes ready without them.
     fn awaits_version(&mut self, from: &Sources<'_>) -> bool {
         let now_us = from.times.mono_us;
         let Some(since_us) = &mut self.awaits_version_since_us else {
@@ -236,12 +242,12 @@ fn peers(view: &NodeView) -> Vec<PeerRow> {
     rows.collect()
 }
 
-/// The controller's shard counts where it has a replica.
+/// Counts the shards without a connected leader. The controller's shard counts only if it has a replica here.
 fn without_leader(view: &NodeView, replicas: &[ReplicaStatus]) -> u64 {
     let controller = replicas.iter().filter(|row| row.shard == CONTROLLER);
     let leaders = view.routes.iter().chain(&view.regions).map(|route| route.leader);
     let leaders = leaders.chain(controller.map(|row| row.leader));
-    // If all replicas of a shard are gone, nobody is left to say that it has lost its leader.
+    // If all replicas of a shard are down, nobody reports that it has lost its leader.
     let is_connected = |leader| view.store_info(leader).is_some_and(|info| info.up);
     leaders.filter(|leader| !leader.is_some_and(is_connected)).count() as u64
 }
@@ -272,7 +278,7 @@ fn shard(row: &ReplicaStatus) -> ShardRow {
     }
 }
 
-/// Takes over what the reactor does not count itself.
+/// Copies in the counters that other components keep.
 fn take_over(counters: &mut Counters, from: &Sources<'_>, replicas: &[ReplicaStatus]) {
     let sum = |of: fn(&ReplicaStatus) -> u64| replicas.iter().map(of).sum();
     let log = from.log.stats();
@@ -307,7 +313,7 @@ fn take_over(counters: &mut Counters, from: &Sources<'_>, replicas: &[ReplicaSta
     counters.log_sync_us = log.sync_us;
     counters.log_sync_us_max = log.sync_us_max;
     counters.log_written_bytes = log.written_bytes;
-    // Unknown while the log is busy: then it stays what it was.
+    // Unknown while the log is busy; the previous value is kept then.
     counters.log_disk_bytes = from.log.bytes_on_disk().unwrap_or(counters.log_disk_bytes);
     counters.replicas_asleep = sum(|row| row.asleep.into());
     counters.sessions = sum(|row| row.sessions.sessions);

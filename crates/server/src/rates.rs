@@ -1,4 +1,4 @@
-//! Rates and latencies of the last minutes, for those who have no Prometheus.
+//! Throughput and latencies of the last five minutes, for the status page and `/status`.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -27,14 +27,14 @@ pub(crate) struct Rates {
 
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    /// The totals when the present period began: reads, writes, other commands, syncs.
+    /// The totals at the start of the current period: reads, writes, other commands, syncs.
     began: Option<(Instant, [Histogram; 4])>,
-    /// With the end of each, oldest first.
+    /// The finished periods with their end times, oldest first.
     pub(crate) periods: VecDeque<(Instant, Rates)>,
 }
 
 impl History {
-    /// Ends the present period if it is long enough.
+    /// Ends the current period if it is long enough.
     pub(crate) fn note(&mut self, now: Instant, commands: &Latencies, syncs: &Histogram) {
         if self.began.is_some_and(|(at, _)| now - at < PERIOD) {
             return;

@@ -1,9 +1,12 @@
-//! The reactor: the thread of a worker. It owns some of the clients' sockets and some of the shards, and drives them in
-//! turns. The first worker also has the ports, the handshakes with peers and the logins.
+//! The reactor: a worker's event loop. It owns some of the client sockets and some of the shards. The first worker also
+//! owns the listening ports, the handshakes with peers, and the logins.
 //!
-//! A turn reads all input and hands it to the store, sends appends, applies and replies, then writes the log, and then
-//! sends the acknowledgements (`docs/internals/architecture.md`, "A turn"). The thread never sleeps and blocks only on
-//! the log write, which moves to a thread of its own when syncs are slow.
+//! One iteration of the loop is a *turn*. It reads all input and hands it to the store, sends Raft appends, applies
+//! committed entries and replies to clients. Then it writes and syncs the log once for all shards (group commit), and
+//! sends the acknowledgements that waited for the sync (`docs/internals/architecture.md`, "A turn").
+//!
+//! Apart from polling, the thread normally blocks only on the log write, which moves to another thread when syncs are
+//! slow. Each submodule adds the reactor's methods for one subject.
 
 mod calls;
 mod client_lists;
@@ -66,11 +69,12 @@ use crate::{allocator, clock};
 pub(crate) const WAKE: Token = Token(0);
 const LISTENER: Token = Token(1);
 const FIRST_CLIENT_TOKEN: usize = 2;
-/// Tokens from here on are the transport's.
+/// Tokens from here on belong to the transport's peer connections.
 pub(crate) const FIRST_PEER_TOKEN: usize = 1 << 24;
-/// And from here on those of the worker's own connections to peers.
+/// Tokens from here on belong to worker links: this worker's own connections to peers.
 pub(crate) const FIRST_WORKER_LINK_TOKEN: usize = usize::MAX / 2;
-/// How often [`Reactor::gather`] polls before a sync, and how many log operations must wait for the sync.
+/// How many times [`Reactor::gather`] polls before a sync, and how many log operations must be waiting for it to poll
+/// at all.
 const GATHER_ROUNDS: usize = 4;
 const GATHER_ENTRIES: usize = 2;
 
@@ -79,7 +83,7 @@ const _: () = assert!(
     "every client's token is below the peers'"
 );
 
-/// What a reactor needs.
+/// The components from which a reactor is built.
 pub(crate) struct Parts {
     pub(crate) config: ServerConfig,
     pub(crate) poll: Poll,
@@ -99,7 +103,8 @@ pub(crate) struct Parts {
     pub(crate) grpc_map: Option<MapKeeper>,
 }
 
-/// The parts keep their state to themselves. The reactor's methods only carry things between them, in the order of a turn.
+/// A worker's event loop. Each component owns its state; the reactor's methods only pass data between them, in the
+/// order of a turn.
 pub(crate) struct Reactor {
     config: ServerConfig,
     /// The last reading of the clocks.
@@ -127,7 +132,7 @@ pub(crate) struct Reactor {
     calls: Calls,
     users: Users,
 
-    // What is told of the node.
+    // The node's state as sessions, gRPC and HTTP see it.
     view: ViewKeeper,
     grpc_map: Option<MapKeeper>,
     counters: Counters,
@@ -185,7 +190,7 @@ impl Reactor {
             let has_work = self.has_work();
             let look = self.look_for_letters(!has_work);
             if look == Look::Closed {
-                // Another worker has failed, and returns why.
+                // Another worker has failed, and returns the error.
                 return Ok(());
             }
             let timeout = if has_work || look == Look::Letters {
@@ -204,8 +209,8 @@ impl Reactor {
         }
     }
 
-    /// Whether there is work that no event will announce, so that the reactor must not block. Every queue that a turn
-    /// empties belongs here. On a quiet node, what is left in any other would wait for the next tick.
+    /// Whether there is work that no event will announce, so that the poll must not block. Every queue that a turn
+    /// drains must be listed here, or on a quiet node its contents would wait for the next tick.
     #[inline]
     fn has_work(&mut self) -> bool {
         self.connections.unfinished()
@@ -237,8 +242,8 @@ impl Reactor {
         }
         let mut queued = self.exchange.take_queued(&mut self.connections);
         for &at in &queued {
-            // Input that was read earlier goes first, so that a client which sends faster than it is served fills its
-            // socket and not our memory. `self.times` is later than that input, as it must be (L1, L2).
+            // Input that was read earlier runs first, so that a client that sends faster than it is served fills its
+            // socket and not our memory. `self.times` was read after that input, as leases require (L1, L2).
             if self.connections.has_input(at) {
                 self.process(at)?;
             }
@@ -253,7 +258,7 @@ impl Reactor {
         self.disk.take_completed(&mut self.store, self.times)?;
         self.take_worker_link_events()?;
         self.take_peer_events()?;
-        // The other workers go on with that while this one serves its clients.
+        // The other workers can process these messages while this one serves its clients.
         self.post();
         self.follow_users()?;
         self.run_tasks()?;
@@ -273,7 +278,7 @@ impl Reactor {
         Ok(())
     }
 
-    /// Works until the store can only wait.
+    /// Runs the store and writes the log until nothing more can be done without new input.
     fn turn(&mut self) -> Result<(), RunError> {
         self.counters.turns += 1;
         self.store.begin_turn();
@@ -365,8 +370,8 @@ impl Reactor {
             .map_err(RunError::os("starting a thread for jobs"))
     }
 
-    /// If several entries wait for the next sync, polls for more that can share it: nodes on the same cores are about
-    /// to send some (measured: docs/performance.md). A single entry does not wait.
+    /// Improves group commit: if several entries wait for the next sync, polls briefly for more that can share it.
+    /// Nodes on the same cores are often about to send some (docs/performance.md). A single entry is not delayed.
     fn gather(&mut self) -> Result<(), RunError> {
         for _ in 0..GATHER_ROUNDS {
             let entries: usize = self
@@ -406,7 +411,7 @@ impl Reactor {
         Ok(true)
     }
 
-    /// Gives an account if it is time for one. The first worker publishes those of all.
+    /// Builds this worker's status report if one is due, and sends it to the first worker, which publishes the sum.
     fn give_account(&mut self) {
         let sources = Sources {
             config: &self.config,
@@ -428,7 +433,7 @@ impl Reactor {
         }
     }
 
-    /// Gives up the buffers that are empty. Otherwise each would keep the room of its busiest moment.
+    /// Periodically frees empty buffers. Otherwise each would keep its peak capacity.
     fn tidy(&mut self) {
         if self.poller.is_tidy_due(self.times.mono_us) {
             self.connections.free_buffers();
@@ -441,7 +446,7 @@ impl Reactor {
         }
     }
 
-    /// Does what is due by the clock. Returns whether the node has stopped.
+    /// Runs the periodic work if a tick is due. Returns whether the worker has stopped.
     fn tick(&mut self) -> Result<bool, RunError> {
         self.times = clock::now();
         self.end_answered(self.times.mono_us);
@@ -471,7 +476,7 @@ impl Reactor {
         self.look_at_locks();
         self.accept();
         self.turn()?;
-        // The next reading comes only after the wait for input.
+        // The clock is next read only after the poll, which would inflate these commands' latency.
         self.end_answered(clock::mono_us());
         self.adopt_version();
         self.view.refresh(self.tally());

@@ -1,4 +1,4 @@
-//! What a node keeps of its settings from one start to the next, in `DIR/SETTINGS` (ADR 15).
+//! The settings that a node remembers across restarts, in `DIR/SETTINGS` (ADR 15).
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -17,7 +17,7 @@ const FILE: &str = "SETTINGS";
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Inherited {
-    /// As the first peer that it meets.
+    /// Not known yet: the node adopts the numbering of the first peer that it meets.
     Pending,
     Proxy,
     Single,
@@ -26,12 +26,13 @@ pub(crate) enum Inherited {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Remembered {
     pub(crate) numbering: Inherited,
-    /// How long the last process promised leaders not to vote (L2).
+    /// How long the previous process refused to vote after hearing from a leader, which that leader's lease relies on
+    /// (L2).
     promise_ms: u64,
 }
 
 impl Remembered {
-    /// What a directory without the file means: the defaults of the versions that wrote none.
+    /// The defaults of the releases that did not write the file.
     const WITHOUT_FILE: Self = Self {
         numbering: Inherited::Proxy,
         promise_ms: 500,
@@ -57,7 +58,7 @@ impl Remembered {
         }
     }
 
-    /// Writes only what is news, so that a node starts on a full disk.
+    /// Writes the file only if its contents change, so that a node can start on a full disk.
     pub(crate) fn write(self, dir: &Path) -> Result<(), DataDirError> {
         if Self::read(dir)? == self {
             return Ok(());
@@ -67,8 +68,8 @@ impl Remembered {
             .map_err(|source| DataDirError::Io { path, source })
     }
 
-    /// Goes on from the last process, which has ended before `locked_us`: takes over its numbering unless a mode is given,
-    /// and keeps its promise.
+    /// Continues from the previous process, which ended before `locked_us`. Adopts its numbering unless a mode is
+    /// given, and waits until leases that relied on it have expired.
     pub(crate) fn resume(config: &mut ServerConfig, locked_us: u64) -> Result<Self, DataDirError> {
         let before = Self::read(&config.data)?;
         let numbering = match (before.numbering, config.redis_mode) {
@@ -82,7 +83,7 @@ impl Remembered {
         }
         let now = Self::new(config, numbering);
         if now.promise_ms < before.promise_ms {
-            // L6: the store abstains only for the timeout that it has now.
+            // The store itself refuses votes only for its current, shorter election timeout (L6).
             tracing::info!(
                 ms = before.promise_ms,
                 "waiting until leases under the earlier timing have ended"

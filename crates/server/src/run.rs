@@ -57,7 +57,7 @@ pub enum RunError {
     /// The node's shards cannot go on.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The state engine holds nothing although the store was formatted.
+    /// The state engine is empty although the store was formatted.
     #[error(
         "{dir}: the state engine is empty although the store was formatted; a first member is rebuilt from its log and \
          from the other nodes with the first --bootstrap given again, another store has to join anew with an empty directory"
@@ -71,7 +71,7 @@ pub enum RunError {
     Bind {
         /// The address.
         addr: SocketAddr,
-        /// What would listen there: peers, clients, HTTP or gRPC.
+        /// What the address is for: peers, clients, HTTP or gRPC.
         what: &'static str,
         /// The cause.
         #[source]
@@ -139,8 +139,9 @@ pub fn run(config: ServerConfig, shutdown: Arc<AtomicBool>) -> Result<(), RunErr
     run_and_tell(config, shutdown, || ())
 }
 
-/// [`run`], which calls `started` when it begins to watch `shutdown`. Before that it opens, recovers and joins, which
-/// may take a minute or more. Until then the process may be killed at any moment: it has acknowledged nothing yet.
+/// Like [`run`], but calls `started` when it begins to watch `shutdown`. Opening, recovering and joining come before
+/// that, and may take a minute or more. Until then the process may be killed at any moment: it has acknowledged nothing
+/// yet.
 ///
 /// # Errors
 ///
@@ -211,12 +212,12 @@ fn log_segments_max(config: &ServerConfig) -> u64 {
 pub(crate) struct Opened {
     pub(crate) identity: Identity,
     pub(crate) engine: LsmEngine,
-    /// By worker.
+    /// The log of each worker.
     pub(crate) logs: Vec<OpenLog<RealDisk>>,
 }
 
-/// Checks what can be checked of a start without writing, binding or asking anybody: certificates, and whether the data
-/// directory fits the settings. It can be used while the node runs. Returns warnings.
+/// Validates the configuration without writing, binding or contacting anything: the certificates, and whether the data
+/// directory matches the settings. Can be used while the node runs. Returns warnings.
 ///
 /// # Errors
 ///
@@ -235,7 +236,7 @@ pub fn check(config: &ServerConfig) -> Result<Vec<String>, RunError> {
     {
         config.check_told()?;
     }
-    // The users of a cluster that exists are in its data.
+    // An existing cluster keeps its users in its data, so only a new one is known to be open.
     let is_open = found.is_none() && config.join.is_empty() && config.security.password.is_none();
     let mut warnings = exposure::warnings(config, is_open, None);
     warnings.extend(ignored(config, found.is_some())?);
@@ -284,7 +285,7 @@ fn check_identity(found: &Identity, config: &ServerConfig) -> Result<(), RunErro
     Ok(())
 }
 
-/// Opens the logs of so many workers and the engine, all side by side.
+/// Opens the workers' logs and the engine, all in parallel.
 pub(crate) fn open(
     dir: &DataDir,
     identity: Identity,
@@ -333,7 +334,7 @@ fn open_logs(
         std::thread::scope(|scope| {
             let begin = |worker| (worker, log_thread().spawn_scoped(scope, move || set.open(worker)));
             let others: Vec<_> = (1..set.count()).map(begin).collect();
-            // Without a thread it only takes longer.
+            // A log whose thread could not be started is opened here instead.
             let others = others
                 .into_iter()
                 .map(|(worker, thread)| thread.map_or_else(|_| set.open(worker), joined));
@@ -361,8 +362,8 @@ fn open_engine(dir: &DataDir, config: &ServerConfig) -> Result<LsmEngine, RunErr
     })
 }
 
-/// Gives a formatted store that has lost its engine the first state again. Later changes come from the log, or from the
-/// peers if the log does not reach back so far (P3).
+/// Rewrites the cluster's initial state if a formatted store has lost its engine. Later changes are replayed from the
+/// log, or come from the peers if the log does not reach back far enough (P3).
 fn restore_engine(opened: &mut Opened, dir: &DataDir, config: &ServerConfig) -> Result<(), RunError> {
     if !Store::is_unformatted(&opened.engine)? {
         return Ok(());

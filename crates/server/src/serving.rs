@@ -1,7 +1,7 @@
-//! Judges whether clients should come to this node, for `/servez` and Sentinel's commands.
+//! Decides whether clients should use this node, for `/servez` and the Sentinel commands.
 //!
-//! They should while it reaches the leader of any shard. To ask for all shards, as `/readyz` does, would leave no node at
-//! all when one shard is down.
+//! They should as long as it reaches the leader of any shard. Requiring all shards, as `/readyz` does, would take every
+//! node out of service when one shard is down.
 
 use quorate_resp::client::{NodeView, StoreInfo};
 use quorate_storage::StoreId;
@@ -9,26 +9,26 @@ use quorate_store::{ShardRoute, Standing};
 
 use crate::config::Settings;
 
-/// Election timeouts for which a node may know no leader: two elections at their slowest. One node may have led all
-/// shards, and its death must not drive the clients off the others.
+/// How many election timeouts a node may know no leader and keep serving: two slow elections. One node may have led all
+/// shards, and its failure must not drive the clients off the others.
 const PATIENCE_TIMEOUTS: u64 = 4;
 
-/// What the node has seen so far.
+/// What the node has observed of leaders and peers.
 #[derive(Default)]
 pub(crate) struct Serving {
-    /// Or it has until a moment ago.
+    /// Whether the node reaches a leader, or did within the grace period.
     reaches_leader: bool,
     leaderless_since_us: Option<u64>,
     /// The stores that were seen connected, and have not been reported as lost since.
     connected: Vec<StoreInfo>,
 }
 
-/// Which clients have to change their node.
+/// Which Sentinel clients must switch to another node.
 #[derive(Clone)]
 pub(crate) struct Moves {
-    /// Those of these stores should come here.
+    /// Stores that have just become unreachable. Their clients are told to reconnect to this node.
     pub(crate) lost: Vec<StoreInfo>,
-    /// Those of this node should go.
+    /// This node has just become unable to serve, so its clients must be disconnected.
     pub(crate) must_leave: bool,
 }
 
@@ -51,7 +51,7 @@ impl Serving {
             awaits_version.then_some("the new store waits for its cluster's version")
         };
         if obstacle.is_some() {
-            // They are announced once the node serves.
+            // The lost stores are announced later, once this node serves again.
             self.connected.append(&mut lost);
         }
         let must_leave = node.sentinel.set_can_serve(obstacle.is_none());
@@ -59,8 +59,8 @@ impl Serving {
         (obstacle, has_moves.then_some(Moves { lost, must_leave }))
     }
 
-    /// Returns the stores that are newly lost, whose clients should come here. Without a leader there are none: this may
-    /// be the node that is lost.
+    /// Returns the stores that have just become unreachable. Returns none while no leader is reachable, because this
+    /// node may be the one that is partitioned.
     fn look(
         &mut self,
         routes: &[ShardRoute],
@@ -70,7 +70,8 @@ impl Serving {
     ) -> Vec<StoreInfo> {
         let connected = || stores.iter().filter(|store| store.up);
         let is_up = |id: StoreId| connected().any(|store| store.id == id);
-        // The leader may be old news, so the replicas count too. Half is enough, since one of them may be a learner.
+        // The known leader may be out of date, so the replicas must be reachable too. Half is enough, since one may be
+        // a learner.
         let is_led = |route: &ShardRoute| {
             route.leader.is_some_and(is_up)
                 && 2 * route.stores.iter().filter(|id| is_up(**id)).count() >= route.stores.len()
@@ -98,7 +99,7 @@ mod tests {
     /// which stores it reports as lost.
     type Step = (&'static [u64], [u64; 2], bool, &'static [u64]);
 
-    /// The patience is two steps.
+    /// The grace period is two steps.
     fn check(steps: &[Step]) {
         let mut serving = Serving::default();
         for (now_us, &(up, leaders, serves, lost)) in (0..).zip(steps) {

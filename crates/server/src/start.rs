@@ -1,4 +1,5 @@
-//! Makes the workers of a node whose directory is open, binds its ports, and starts the threads beside them.
+//! Assembles a node whose directory is open: binds its ports, starts the helper threads, and builds and runs the
+//! workers.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -27,15 +28,15 @@ use crate::users::changes::Changes;
 use crate::view::ViewKeeper;
 use crate::{clock, grpc, http};
 
-/// What a node has before its workers.
+/// The state of a node before its workers exist.
 pub(crate) struct Node {
     pub(crate) config: ServerConfig,
     pub(crate) certificates: Arc<Certificates>,
     pub(crate) shutdown: Arc<AtomicBool>,
     pub(crate) book: AddressBook,
-    /// When it has locked its directory.
+    /// When the node locked its directory.
     pub(crate) locked_us: u64,
-    /// Whether it has yet to learn from a peer how to number the databases.
+    /// Whether the node has yet to learn the numbering of databases from a peer.
     pub(crate) awaits_numbering: bool,
 }
 
@@ -103,7 +104,7 @@ impl Node {
             let worker = store.worker();
             let wake = move || drop(waker.wake());
             let log_sync = match config.log_sync {
-                // What it relays for the others would wait for its syncs.
+                // The first worker relays messages for the others, which must not wait for its syncs.
                 LogSync::Auto if worker.is_first() && worker.has_company() => LogSync::Thread,
                 log_sync => log_sync,
             };

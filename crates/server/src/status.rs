@@ -1,8 +1,8 @@
-//! What a node tells about itself.
+//! The node's status and counters, and its readiness checks.
 //!
-//! The reactor counts in plain integers of its own and hands over a [`NodeStatus`] once per tick through
-//! [`Shared::publish`]; the HTTP thread reads the newest one. So a request costs the reactor nothing, and a
-//! scrape costs it at most the time of swapping a pointer under a mutex.
+//! Reactors count in plain integers, and the first one periodically publishes a [`NodeStatus`] through
+//! [`Shared::publish`]. The HTTP thread reads the newest one. So counting needs no atomics, and a scrape delays a
+//! reactor by at most a pointer swap under a mutex.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,22 +19,22 @@ use crate::rates::History;
 pub use quorate_resp::histogram::Histogram;
 pub use quorate_resp::latency::Latencies;
 
-/// A reactor that has published nothing for this long is stuck: the node is not ready, whatever it said last.
+/// A node that has published no status for this long is stuck, and is not ready whatever its last status says.
 pub(crate) const STALE_AFTER: Duration = Duration::from_secs(5);
 
-/// What a replica is in its group.
+/// A replica's role in its Raft group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ShardRole {
-    /// Leads.
+    /// The leader.
     Leader,
-    /// Follows.
+    /// A voting follower.
     Follower,
-    /// Asks for votes, or whether it would get them.
+    /// A candidate or pre-candidate.
     Candidate,
-    /// Follows without a vote.
+    /// A follower without a vote.
     Learner,
-    /// Takes no part until rebuilt from its peers (P3).
+    /// Neither votes nor serves until it has been rebuilt from its peers (P3).
     Quarantined,
 }
 
@@ -48,7 +48,7 @@ pub struct ShardRow {
     pub keys: Option<String>,
     /// First slot, inclusive; `None` for the controller's shard and ordered ones.
     pub start_slot: Option<u16>,
-    /// The slot behind the last, exclusive.
+    /// The end of the slot range, exclusive.
     pub end_slot: Option<u16>,
     /// The local replica's role.
     pub role: ShardRole,
@@ -66,7 +66,7 @@ pub struct ShardRow {
     pub last_index: u64,
     /// Live bytes of the shard in the local log.
     pub log_bytes: u64,
-    /// Whether the local replica leads and may read without asking now.
+    /// Whether the local replica is the leader and has a lease, so that reads need no quorum round.
     pub lease_held: bool,
     /// Why the local replica does not vote, if its log was damaged (P3).
     pub rebuild: Option<String>,
@@ -75,7 +75,7 @@ pub struct ShardRow {
 }
 
 counters! {
-    /// Totals since the process started, and some numbers as they are now.
+    /// Totals since the process started, and some gauges.
     pub struct Counters {
         "quorate_" {
             keyspace_hits: "Keys that reads have found in shards led here.",
@@ -96,7 +96,7 @@ counters! {
             outcomes_not_applied: "Answers: certainly not applied.",
             outcomes_unknown: "Answers: unknown whether applied.",
         }
-        // Other parts of the node know these. `publish` gets them.
+        // Other components count these, and `publish.rs` copies them in.
         "quorate_" {
             client_read_bytes: "Read from clients.",
             client_written_bytes: "Written to clients.",
@@ -164,20 +164,20 @@ pub struct PeerRow {
     pub connected: bool,
 }
 
-/// A node's account of itself at one moment.
+/// A node's status at one moment.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct NodeStatus {
     /// The cluster's id in hexadecimal.
     pub cluster: String,
     /// This store's id.
     pub store: u64,
-    /// Where it is reached.
+    /// The node's advertised addresses.
     pub addresses: Addresses,
     /// The other nodes, sorted by id.
     pub peers: Vec<PeerRow>,
     /// Where connected nodes differ in their numbering of databases or their timing.
     pub disagreements: Vec<String>,
-    /// What lies open, certificates that expire, and lesser faults of the settings.
+    /// Insecure settings, expiring certificates, and minor differences between the nodes' settings.
     pub warnings: Vec<String>,
     /// The disk of the Raft log has less space left than `low_space_bytes` (H1).
     pub disk_full: bool,
@@ -193,14 +193,14 @@ pub struct NodeStatus {
     pub cluster_version: u16,
     /// Whether the store is new, and waits until its cluster takes all commands.
     pub awaits_version: bool,
-    /// Whether it serves nobody, because it may not have the newest users.
+    /// Whether the node serves nobody because its users may be out of date.
     pub awaits_users: bool,
     /// Why clients should go to another node, if they should.
     pub not_serving_because: Option<&'static str>,
-    /// Replicas that each shard of the cluster is to have; none before the controller has said so.
+    /// The target number of replicas per shard; `None` until the controller has reported it.
     pub replicas_wanted: Option<u8>,
-    /// Shards of the cluster that have fewer on this node and those that are connected to it, as far as is known here.
-    /// In shards led here, replicas that are behind do not count.
+    /// Shards with fewer replicas than the target on this node and its connected peers, as far as is known here. In
+    /// shards led here, lagging replicas do not count.
     pub shards_under_replicated: Option<u64>,
     /// Shards of the cluster for which no leader is known on this node or one that is connected to it.
     pub shards_without_leader: u64,
@@ -209,7 +209,7 @@ pub struct NodeStatus {
     /// How many shards the loss of each zone would stop. Empty unless this node leads the controller.
     #[serde(skip)]
     pub shards_depending_on_zone: BTreeMap<String, u64>,
-    /// Seconds for which the state engine has stood still, if that is long: what is written there does not become durable.
+    /// How long the state engine has been stalled, if it is. Nothing that is written to it becomes durable meanwhile.
     pub engine_stalled_s: Option<u64>,
     /// The state engine and its cache.
     #[serde(skip)]
@@ -229,7 +229,7 @@ pub struct NodeStatus {
     pub routes: Vec<ShardRoute>,
 }
 
-/// Where the reactor leaves its account and the HTTP thread finds it.
+/// The state that the reactors share with the HTTP and gRPC threads.
 #[derive(Debug)]
 pub struct Shared {
     started: Instant,
@@ -256,21 +256,21 @@ impl Default for Shared {
 }
 
 impl Shared {
-    /// Nothing published yet: not ready.
+    /// Creates the state. The node is not ready until a status is published.
     pub fn new() -> Arc<Self> {
         Arc::new(Self::default())
     }
 
-    /// Replaces the node's account. For the reactor, once per tick.
+    /// Replaces the node's status.
     pub fn publish(&self, status: NodeStatus) {
         let now = Instant::now();
         self.history().note(now, &status.latencies, &status.sync_times);
         let newest = Some((now, Arc::new(status)));
-        // The old account is freed after the lock is released.
+        // The old status is freed after the lock is released.
         let _old = std::mem::replace(&mut *self.lock(), newest);
     }
 
-    /// From now on the node is not ready: it hands its work over and ends.
+    /// Marks the node as shutting down, and so as not ready.
     pub fn set_stopping(&self) {
         self.stopping.store(true, Ordering::Relaxed);
     }
@@ -284,12 +284,12 @@ impl Shared {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The newest account, if any.
+    /// The newest status, if any.
     pub fn status(&self) -> Option<Arc<NodeStatus>> {
         self.lock().as_ref().map(|(_, status)| status.clone())
     }
 
-    /// The newest account, unless the node is starting, stopping or stuck.
+    /// The newest status, unless the node is starting, stopping or stuck.
     fn running(&self) -> Result<Arc<NodeStatus>, String> {
         if self.stopping.load(Ordering::Relaxed) {
             return Err("the node is shutting down".to_owned());
@@ -351,7 +351,7 @@ impl Shared {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<(Instant, Arc<NodeStatus>)>> {
-        // Nothing under the lock can leave it half done, so a panic elsewhere does not spoil it.
+        // No code under the lock can leave the state inconsistent, so poisoning is ignored.
         self.newest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,7 +1,7 @@
-//! Keeps up to date what sessions know of the node.
+//! Maintains the `NodeView`: what client sessions know of the node, such as routes, stores and statistics.
 //!
-//! Routes follow at the end of every turn in which the store's changed, so that MOVED and CLUSTER SLOTS are as right as
-//! this node can know. Counters follow once per tick.
+//! Routes are updated at the end of every turn in which they changed, so that MOVED and CLUSTER SLOTS are as current as
+//! possible. Statistics are updated once per tick.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -40,7 +40,7 @@ pub(crate) struct ViewKeeper {
     view: NodeView,
     /// Version of the routes in the view.
     routes_version: u64,
-    /// Its routes, and then its regions.
+    /// The view's slot routes, followed by the shards of all other key spaces.
     all_routes: Vec<ShardRoute>,
     started: Instant,
     refreshes: u32,
@@ -49,7 +49,8 @@ pub(crate) struct ViewKeeper {
 }
 
 impl ViewKeeper {
-    /// What [`ViewKeeper::for_worker`] begins with. `addresses` are the known peer addresses. How clients reach a peer is known once it connects.
+    /// The initial view, which [`ViewKeeper::for_worker`] copies. `addresses` are the known peer addresses. A peer's
+    /// client address is learned when it connects.
     pub(crate) fn new(config: &ServerConfig, addresses: &BTreeMap<StoreId, String>, store: &Store) -> Self {
         let routes = store.routes();
         let ids: BTreeSet<StoreId> = routes
@@ -148,7 +149,8 @@ impl ViewKeeper {
         &self.view
     }
 
-    /// Each worker has a secret of its own. They share the texts of scripts and the diagnosis.
+    /// Copies the view for a worker. Each worker has its own secret, but all share the script cache and the
+    /// diagnostics.
     pub(crate) fn for_worker(&self, store: &Store, secret: u128) -> Self {
         let mut keeper = self.clone();
         keeper.view.secret = secret;
@@ -156,7 +158,7 @@ impl ViewKeeper {
         keeper
     }
 
-    /// Takes over what the first worker knows of the stores.
+    /// Adopts what the first worker knows of the stores.
     pub(crate) fn set_stores(&mut self, stores: Vec<StoreInfo>) {
         self.view.stores = stores;
     }
@@ -173,7 +175,7 @@ impl ViewKeeper {
         &mut self.view.access
     }
 
-    /// Takes over what the controller reports of a store. One without a peer address was removed.
+    /// Adopts what the controller reports of a store. A record without a peer address means that the store was removed.
     pub(crate) fn update_store(&mut self, record: &StoreRecord) {
         if record.peer.is_empty() {
             self.view
@@ -194,7 +196,7 @@ impl ViewKeeper {
         }
     }
 
-    /// A peer has connected and reported its addresses.
+    /// Records that a peer has connected, with the addresses that it reports.
     pub(crate) fn peer_up(
         &mut self,
         store: StoreId,
@@ -217,14 +219,14 @@ impl ViewKeeper {
         }
     }
 
-    /// A peer has said where other nodes reach it.
+    /// Records the peer address that a store reports.
     pub(crate) fn peer_moved(&mut self, store: StoreId, address: &str) {
         if let Ok(peer) = address.parse::<HostPort>() {
             self.info(store).peer_port = peer.port;
         }
     }
 
-    /// A peer's connection broke. Its addresses stay: clients may still reach it.
+    /// Marks a peer as down. Its addresses are kept, because clients may still reach it.
     pub(crate) fn peer_down(&mut self, store: StoreId) {
         let info = self.info(store);
         (info.up, info.is_relayed) = (false, false);
@@ -254,7 +256,7 @@ impl ViewKeeper {
         self.view.stores.iter().filter(connected).count() as u64
     }
 
-    /// Takes over the store's routes if they changed. Called every turn.
+    /// Copies the store's routes if they have changed. Called every turn.
     pub(crate) fn update_routes(&mut self, store: &Store) {
         self.view.stats.replicas_wanted = store.replicas();
         self.view.cluster_version = store.version();
@@ -296,7 +298,7 @@ impl ViewKeeper {
         stats.tracking_clients = tally.tracking;
     }
 
-    /// Takes over the counters. Called every tick.
+    /// Updates the statistics. Called every tick.
     pub(crate) fn refresh(&mut self, tally: Tally) {
         self.count_connections(tally);
         let Tally {

@@ -6,11 +6,11 @@ use quorate_controller::{Voters, Zones};
 use quorate_proto::{Answer, ControlQuery, decode_shards, decode_store_rows};
 use quorate_store::{Store, Times};
 
-/// Microseconds between two counts, and what each shard adds to that: a count walks over all of them.
+/// Microseconds between two counts, and what each shard adds to that, since a count visits all shards.
 const EVERY_US: u64 = 2_000_000;
 const EVERY_US_PER_SHARD: u64 = 2_000;
 
-/// The last count.
+/// Caches, for each zone, how many shards depend on it.
 #[derive(Default)]
 pub(crate) struct Dependents {
     by_zone: BTreeMap<String, u64>,

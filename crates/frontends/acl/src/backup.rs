@@ -1,4 +1,5 @@
-//! Users on their way into a backup and out of it. There they have the stored form of a table, and every salt is named.
+//! Dumps users into a backup and restores them. A dump uses the table's stored encoding, with every user's salt given
+//! explicitly.
 
 use quorate_proto::Feature;
 
@@ -9,13 +10,13 @@ use crate::user::User;
 /// What a restore does with a user that is there already.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Existing {
-    /// It stays as it is.
+    /// The existing user is left unchanged.
     Keep,
-    /// It gets the passwords and rules of the backup. Its connections follow them, as after `ACL SETUSER`.
+    /// The user gets the backup's passwords and rules. Its connections follow them, as after `ACL SETUSER`.
     Replace,
 }
 
-/// The users that a backup brings to a table.
+/// The users from a backup that are to be added to a table.
 #[derive(Clone, Debug)]
 pub struct Restored {
     names: Vec<Vec<u8>>,
@@ -24,7 +25,7 @@ pub struct Restored {
 }
 
 impl Table {
-    /// What a backup of the cluster with this id holds.
+    /// Encodes the users for a backup of the cluster with this id.
     #[must_use]
     pub fn dump(&self, cluster: u128) -> Vec<u8> {
         let mut dumped = Self::default();
@@ -40,8 +41,8 @@ impl Table {
     }
 }
 
-/// Join tokens belong to their cluster. A default user that nobody has set up counts as absent: it neither unlocks a cluster nor
-/// keeps a new one open.
+/// Whether a user takes part in backups and restores. Join tokens do not, since they belong to their cluster. An
+/// untouched default user counts as absent, so that it neither unlocks a secured cluster nor keeps a new one open.
 fn counts(user: &User) -> bool {
     user.expires_ms.is_none() && (user.name != DEFAULT || *user != User::open(DEFAULT))
 }
@@ -50,12 +51,12 @@ impl Restored {
     /// Reads a [dump](Table::dump), for the table of the cluster with this id.
     ///
     /// # Errors
-    /// If the bytes are not one.
+    /// If the bytes are not a valid dump.
     pub fn read(dump: &[u8], table: &Table, cluster: u128, existing: Existing) -> Result<Self, ChangeError> {
-        // A node stops at a stored table that it cannot read.
+        // Validated here, because a node stops if it cannot decode the stored table.
         let is_sound =
             |user: &User| !has_spaces(&user.name) && User::decode(&user.encode()).as_ref() == Some(user);
-        // With their salts, users take more room than in their table.
+        // With their salts, users are larger in a dump than in their table.
         let dumped = Some(dump)
             .filter(|dump| (1..=2 * BYTES_MAX).contains(&dump.len()))
             .and_then(|dump| table.decode_next(dump))
@@ -77,13 +78,14 @@ impl Restored {
         })
     }
 
-    /// Their names.
+    /// The names of the restored users.
     #[must_use]
     pub fn names(&self) -> &[Vec<u8>] {
         &self.names
     }
 
-    /// What all nodes must know before they are stored, because of the commands that their rules name.
+    /// The feature that all nodes must support before these users are stored, because of the commands that their rules
+    /// name.
     #[must_use]
     pub fn feature(&self) -> Feature {
         let rules = Vec::from_iter(
@@ -95,7 +97,7 @@ impl Restored {
         feature_of(rules.iter().map(Vec::as_slice))
     }
 
-    /// `number` is that of the change. Another one may have come since they were read.
+    /// Adds the users to the table, as change `number`. The table may have changed since the dump was read.
     pub(crate) fn apply(&self, table: &mut Table, number: u64) {
         for mut user in self.users.iter().cloned() {
             if table.takes(&user, self.existing) {

@@ -1,10 +1,10 @@
-//! The commands that rules can name.
+//! The catalog of commands that ACL rules can name, with their categories.
 //!
-//! These are all of Redis 7.0, also those that Quorate lacks, so that rules written for Redis are accepted and listed as
-//! there. Commands on keys have their categories from their declarations, and the others from `categories.txt`.
+//! It has all commands of Redis 7.0, including those that Quorate lacks, so that rules written for Redis are accepted
+//! and listed in the same way. Commands on keys declare their own categories; the others are in `categories.txt`.
 //!
-//! Stored rules are a summary over this catalog, which all versions must read alike. So it never grows: a [`Later`] command
-//! stands beside it.
+//! Stored rules are a compressed description relative to this catalog, and all releases must decode them alike. So the
+//! catalog never grows. Newer commands are handled separately, as [`Later`].
 
 use std::sync::LazyLock;
 
@@ -36,7 +36,8 @@ pub const CATEGORIES: [&str; 21] = [
     "scripting",
 ];
 
-/// Commands that Redis 7.0 lacks. Unless a rule names one of them, it is allowed if its counterpart is.
+/// Commands that Redis 7.0 lacks, each with its counterpart. Unless a rule names such a command, it is allowed if its
+/// counterpart is.
 pub(crate) const OWN: [(&str, &str); 25] = [
     ("cas", "getset"),
     ("client|no-touch", "client|setname"),
@@ -102,13 +103,13 @@ pub(crate) static COMMANDS: LazyLock<Vec<Command>> = LazyLock::new(|| {
     all
 });
 
-/// A command on keys that is newer than the catalog. Unless a rule names it, it is allowed if all its peers are. So rules
-/// of categories treat it as in Redis, and it never gets round a rule that forbids a similar command.
+/// A command on keys that is newer than the catalog. Unless a rule names it, it is allowed if all its `peers` are. So
+/// category rules treat it as Redis does, and it never bypasses a rule that forbids a similar command.
 pub(crate) struct Later {
     pub(crate) command: Command,
-    /// Nodes without it cannot read a rule that names the command.
+    /// Nodes without this feature cannot decode a rule that names the command.
     pub(crate) feature: Feature,
-    /// The places in [`COMMANDS`] of those that are in just the same categories.
+    /// The indexes in [`COMMANDS`] of the commands with exactly the same categories.
     pub(crate) peers: Vec<usize>,
 }
 
@@ -116,7 +117,7 @@ fn is_later(spec: &Spec) -> bool {
     spec.feature.since() > Feature::Queues.since()
 }
 
-/// The one of this name, in any case.
+/// Finds a [`Later`] command by name, ignoring case.
 pub(crate) fn later(name: &[u8]) -> Option<&'static Later> {
     static LATER: LazyLock<Vec<Later>> = LazyLock::new(|| {
         let later = |spec: &Spec| {
@@ -147,12 +148,12 @@ pub(crate) fn category(name: &str) -> Option<usize> {
         .position(|known| known.eq_ignore_ascii_case(name))
 }
 
-/// The place in [`COMMANDS`] of a name in lower case.
+/// The index in [`COMMANDS`] of a lower-case name.
 pub(crate) fn find(name: &str) -> Option<usize> {
     COMMANDS.binary_search_by_key(&name, |command| command.name).ok()
 }
 
-/// The places of a command's subcommands.
+/// The indexes of a command's subcommands.
 pub(crate) fn subcommands(at: usize) -> impl Iterator<Item = usize> {
     let container = COMMANDS[at].name;
     let alike = (at + 1..COMMANDS.len()).take_while(move |at| COMMANDS[*at].name.starts_with(container));

@@ -1,4 +1,4 @@
-//! A set of commands, and the rules that describe it.
+//! The set of commands that a selector allows: built from rules such as `+@read -get`, and described by them again.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -8,13 +8,13 @@ use crate::rule::Problem;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Commands {
-    /// It began with `+@all`, so it has the commands that the catalog does not know.
+    /// Whether the rules began with `+@all`, which also allows commands that the catalog does not know.
     has_others: bool,
-    /// By the place in the catalog.
+    /// Indexed like the catalog.
     allowed: Vec<bool>,
     /// Commands that are allowed only with one of these first arguments, such as `+select|0`.
     first_arguments: BTreeMap<usize, Vec<String>>,
-    /// Those of [`OWN`], and the [later](catalog::Later) ones, that a rule has named.
+    /// The [`OWN`] and [later](catalog::Later) commands that a rule has named explicitly.
     own: BTreeMap<&'static str, bool>,
 }
 
@@ -124,8 +124,8 @@ impl Commands {
         }
     }
 
-    /// Rules that give this set. Like Redis 7.0 it takes the category that fits best, as long as one helps, and then
-    /// names single commands.
+    /// Describes the set as rules. Like Redis 7.0, it greedily adds the best-fitting category while that helps, and
+    /// then names single commands.
     pub(crate) fn describe(&self) -> String {
         let sign = |allowed| if allowed { '+' } else { '-' };
         let base = self.has_others;

@@ -1,18 +1,19 @@
-//! Users and their rules, as Redis 7.0 has them: who may log in, and run which commands on which keys and channels.
+//! Users and access control lists (ACLs) as in Redis 7.0: who may log in, and which commands they may run on which keys
+//! and channels.
 //!
-//! Nothing here does I/O or reads a clock. The store brings a [`Table`] to every node as bytes, and the server asks a
-//! connection's [`Login`] before each command.
+//! Nothing here does I/O or reads a clock. The store replicates the encoded [`Table`] to every node, and the server
+//! consults a connection's [`Login`] before each command.
 //!
 //! | module | subject |
 //! | --- | --- |
 //! | `catalog` | the commands that rules can name, and their categories |
 //! | `commands` | a set of commands, and the rules that describe it |
-//! | `selector` | commands together with keys and channels; judges a request |
-//! | `rule` | the words of `ACL SETUSER` |
-//! | `password` | hashes |
-//! | `user`, `table` | one user; all of them, and changes |
-//! | `backup` | users on their way into a backup and out of it |
-//! | `login` | who a connection is, while users change |
+//! | `selector` | commands together with key and channel patterns; checks a request |
+//! | `rule` | parses the arguments of `ACL SETUSER` |
+//! | `password` | password hashes |
+//! | `user`, `table` | one user; all users, and changes to them |
+//! | `backup` | dumps and restores users |
+//! | `login` | a connection's user, as the table changes |
 
 mod backup;
 mod catalog;

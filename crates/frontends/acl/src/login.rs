@@ -1,4 +1,4 @@
-//! Who a connection is.
+//! The user that a connection is logged in as.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use crate::selector::Selector;
 use crate::table::Table;
 use crate::user::User;
 
-/// A connection's user. As in Redis it stays logged in when the user is switched off or gets other passwords, follows
+/// A connection's login. As in Redis, it survives when the user is disabled or gets other passwords, follows changes of
 /// the user's rules, and ends when the user is deleted.
 #[derive(Clone, Debug)]
 pub struct Login {
@@ -15,7 +15,7 @@ pub struct Login {
 }
 
 impl Login {
-    /// A connection has shown that it is this user.
+    /// The login of a connection that has authenticated as this user.
     #[must_use]
     pub fn new(user: &Arc<User>) -> Self {
         Self {
@@ -24,7 +24,7 @@ impl Login {
         }
     }
 
-    /// The login that a new connection has without asking, if there is one.
+    /// The implicit login of a new connection: the default user, if it needs no password.
     #[must_use]
     pub fn without_password(table: &Table) -> Option<Self> {
         Some(table.default_user())
@@ -32,7 +32,7 @@ impl Login {
             .map(Self::new)
     }
 
-    /// The login after the users have changed. `None`: the connection must end.
+    /// This login under a changed table. `None` if the user was deleted, so that the connection must be closed.
     #[must_use]
     pub fn under(&self, table: &Table) -> Option<Self> {
         table
@@ -47,7 +47,7 @@ impl Login {
         &self.user
     }
 
-    /// Whether no command needs to be judged.
+    /// Whether the user may do everything, so that permission checks can be skipped.
     #[must_use]
     pub fn allows_all(&self) -> bool {
         self.allows_all

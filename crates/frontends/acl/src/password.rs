@@ -1,11 +1,11 @@
-//! Hashes of passwords.
+//! Password hashes: SHA-256 as Redis uses it, and Argon2id over that for storage.
 
 use std::fmt;
 
 use argon2::{Algorithm, Argon2, Params, Version};
 use ring::digest::{SHA256, digest};
 
-/// A password's SHA-256, by which Redis knows it. It is quick to guess from, so it is never stored or shown.
+/// A password's SHA-256, by which Redis identifies it. It is easy to brute-force, so it is never stored or shown.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Digest([u8; 32]);
 
@@ -29,16 +29,16 @@ impl Digest {
     }
 }
 
-/// What is stored of a password.
+/// The stored hash of a password.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SlowHash(pub [u8; 32]);
 
 impl SlowHash {
-    /// Argon2id, which takes tens of milliseconds. The salt comes from the cluster and the user, so that a login takes one
-    /// hash however many passwords the user has, and as long if there is no such user.
+    /// Hashes with Argon2id, which takes tens of milliseconds. The salt is derived from the cluster id and the user's
+    /// name, so a login takes one hash however many passwords the user has, and takes just as long for an unknown user.
     #[must_use]
     pub fn of(cluster: u128, user: &[u8], password: Digest) -> Self {
-        // Stored hashes depend on these: 19 MiB, two passes, one ordering queue.
+        // Stored hashes depend on these parameters: 19 MiB, two passes, parallelism 1.
         let params = Params::new(19 << 10, 2, 1, None).expect("valid parameters");
         let salt = Digest::of(&[&cluster.to_le_bytes(), user].concat());
         let mut hash = [0; 32];

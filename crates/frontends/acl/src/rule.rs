@@ -1,4 +1,4 @@
-//! The words of `ACL SETUSER`, and why they are refused.
+//! Splits the arguments of `ACL SETUSER` into rules, and defines the errors for invalid ones.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use quorate_proto::Feature;
 use crate::catalog;
 use crate::password::{Digest, SlowHash};
 
-/// Limits of one command. Rules are applied on the thread that serves all clients, and each password takes a slow hash.
+/// Limits of one command. Rules are applied on a thread that serves clients, and each password needs a slow hash.
 const WORDS_MAX: usize = 2048;
 const BYTES_MAX: usize = 64 << 10;
 const PASSWORDS_MAX: usize = 32;
@@ -39,7 +39,7 @@ pub(crate) enum Problem {
     FirstArgument,
 }
 
-/// Why users were not changed: the error reply. It may quote a rule, so it is for the client alone.
+/// The error reply for a refused change. It may quote a rule with a password, so it must not be logged.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("ERR {0}")]
 pub struct ChangeError(pub(crate) String);
@@ -48,7 +48,7 @@ pub struct ChangeError(pub(crate) String);
 #[derive(Clone)]
 pub(crate) struct Rule {
     pub(crate) text: Vec<u8>,
-    /// Of the password that it adds or removes, after [`Rules::hash`].
+    /// The hash of the password that the rule adds or removes. Set by [`Rules::hash`].
     pub(crate) hash: Option<SlowHash>,
 }
 
@@ -73,7 +73,7 @@ impl Rule {
 pub struct Rules {
     pub(crate) user: Vec<u8>,
     pub(crate) rules: Vec<Rule>,
-    /// What their passwords are hashed with: the [salt](crate::Table::salt) of the user.
+    /// The [salt](crate::Table::salt) of the user, with which the passwords are hashed.
     pub salt: Option<u128>,
 }
 
@@ -132,7 +132,7 @@ impl Rules {
         })
     }
 
-    /// What all nodes must know before these rules are stored, because of the commands that they name.
+    /// The feature that all nodes must support before these rules are stored, because of the commands that they name.
     #[must_use]
     pub fn feature(&self) -> Feature {
         let rules = self
@@ -142,7 +142,8 @@ impl Rules {
         feature_of(rules.map(|rule| &rule.text[..]))
     }
 
-    /// Hashes the passwords, by a function of the user's name and the digest. This comes before the rules are applied.
+    /// Hashes the passwords with a function of the user's name and the digest. Must be called before the rules are
+    /// applied.
     pub fn hash(&mut self, mut hash: impl FnMut(&[u8], Digest) -> SlowHash) {
         for rule in &mut self.rules {
             rule.hash = rule.digest().map(|digest| hash(&self.user, digest));
@@ -154,7 +155,7 @@ pub(crate) fn has_spaces(text: &[u8]) -> bool {
     text.iter().any(|byte| matches!(byte, 0 | b'\t'..=b'\r' | b' '))
 }
 
-/// What the commands need that these rules name.
+/// The newest feature among the commands that these rules name.
 pub(crate) fn feature_of<'a>(rules: impl Iterator<Item = &'a [u8]>) -> Feature {
     let words = rules.flat_map(|rule| rule.split(|byte| b"()".contains(byte) || has_spaces(&[*byte])));
     let named = words.filter_map(|word| catalog::later(word.strip_prefix(b"+").or(word.strip_prefix(b"-"))?));

@@ -1,4 +1,4 @@
-//! Commands together with the keys and channels on which they are allowed.
+//! ACL selectors: a set of commands, together with the keys and channels on which they are allowed.
 
 use quorate_model_redis::glob_match;
 
@@ -32,39 +32,39 @@ impl Rights {
 pub struct Channels<'a> {
     /// Their names.
     pub names: Vec<&'a [u8]>,
-    /// They are patterns, which a rule must name as they are.
+    /// Whether the names are patterns. A rule allows a pattern only by naming it literally.
     pub are_patterns: bool,
 }
 
-/// What rules need to know of a command.
+/// What the ACL rules need to know of a command.
 #[derive(Debug, Default)]
 pub struct Request<'a> {
-    /// In lower case; `container|subcommand` for a subcommand.
+    /// The name in lower case; `container|subcommand` for a subcommand.
     pub command: &'a str,
-    /// Empty if there is none.
+    /// The first argument; empty if there is none.
     pub first_argument: &'a [u8],
-    /// Its keys.
+    /// The keys, each with the access that the command needs.
     pub keys: Vec<(&'a [u8], Rights)>,
-    /// Its channels.
+    /// The pub/sub channels.
     pub channels: Channels<'a>,
 }
 
-/// Why a request is refused. Of several selectors' reasons the greatest is told.
+/// Why a request is refused. If several selectors refuse it, the greatest reason is reported.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Denial {
-    /// The command.
+    /// The command is not allowed.
     Command,
-    /// This one of its keys.
+    /// The key with this index is not allowed.
     Key(usize),
-    /// This one of its channels.
+    /// The channel with this index is not allowed.
     Channel(usize),
 }
 
-/// A user may run what any one of its selectors allows.
+/// One set of permissions. A user may run whatever any one of its selectors allows.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Selector {
     commands: Commands,
-    /// `None`: all.
+    /// The key patterns; `None` allows all keys.
     keys: Option<Vec<(Vec<u8>, Rights)>>,
     channels: Option<Vec<Vec<u8>>>,
 }
@@ -164,7 +164,7 @@ impl Selector {
         self.keys.as_ref().is_none_or(|keys| keys.iter().any(has_all))
     }
 
-    /// Whether one pattern of the form `prefix*` has all keys in `[start, end)`.
+    /// Whether a single pattern of the form `prefix*` covers all keys in `[start, end)`.
     pub(crate) fn covers(&self, start: &[u8], end: &[u8], needed: Rights) -> bool {
         let has_all = |(pattern, rights): &(Vec<u8>, Rights)| {
             let Some(prefix) = pattern.strip_suffix(b"*") else {
@@ -205,7 +205,7 @@ impl Selector {
         Ok(())
     }
 
-    /// Its rules by subject, as in `ACL GETUSER`.
+    /// The rules for commands, keys and channels, as in `ACL GETUSER`.
     #[must_use]
     pub fn fields(&self) -> [(&'static str, Vec<u8>); 3] {
         [
@@ -215,7 +215,7 @@ impl Selector {
         ]
     }
 
-    /// All its rules. `both` begins a pattern of keys that may be read and written.
+    /// All rules of the selector. `both` is the prefix for key patterns that allow reading and writing.
     pub(crate) fn describe(&self, both: &str) -> Vec<u8> {
         let mut rules = self.key_rules(both);
         rules.extend(self.channels.as_ref().map(|_| b"resetchannels".to_vec()));

@@ -1,4 +1,4 @@
-//! All users, and changes of them. `docs/internals/formats-engine.md` has the stored form.
+//! The table of all users, and changes to it. `docs/internals/formats-engine.md` describes its encoding.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,9 +12,9 @@ use crate::user::User;
 pub const DEFAULT: &[u8] = b"default";
 
 const FORMAT: &str = "1";
-/// Each change sends the whole table to every store.
+/// The size limit of the table. Each change sends the whole table to every store.
 pub(crate) const BYTES_MAX: usize = 1 << 20;
-/// Values of the setting `requirepass` that are remembered.
+/// How many past values of the setting `requirepass` are remembered.
 const SETTINGS_MAX: usize = 64;
 
 /// A change of the users.
@@ -24,7 +24,7 @@ pub enum Change {
     Set(Rules),
     /// `ACL DELUSER`.
     Delete(Vec<Vec<u8>>),
-    /// A join token: a user that ends at this time of the wall clock.
+    /// Creates a join token: a user that expires at this wall-clock time.
     Token(Rules, u64),
     /// The password in a node's settings. Each value is applied only once, so that a restart does not bring back a
     /// password that was replaced.
@@ -34,7 +34,7 @@ pub enum Change {
 }
 
 impl Change {
-    /// Its rules, whose passwords must be [hashed](Rules::hash) before it is applied.
+    /// The change's rules, whose passwords must be [hashed](Rules::hash) before it is applied.
     pub fn rules_mut(&mut self) -> Option<&mut Rules> {
         match self {
             Self::Set(rules) | Self::Token(rules, _) | Self::Setting(rules) => Some(rules),
@@ -42,7 +42,7 @@ impl Change {
         }
     }
 
-    /// The users that it is about.
+    /// The names of the users that the change affects.
     #[must_use]
     pub fn names(&self) -> &[Vec<u8>] {
         match self {
@@ -55,12 +55,12 @@ impl Change {
     }
 }
 
-/// All users. It always has the default one.
+/// All users. The default user always exists.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Table {
-    /// Each with its stored line, so that a change encodes and decodes only the users that it touches.
+    /// Each user with its encoded line, so that a change encodes and decodes only the users that it touches.
     users: BTreeMap<Vec<u8>, (Arc<User>, Vec<u8>)>,
-    /// The passwords of [`Change::Setting`] so far.
+    /// The passwords that [`Change::Setting`] has applied so far.
     settings: Vec<SlowHash>,
 }
 
@@ -89,8 +89,8 @@ impl Table {
         &self.users[DEFAULT].0
     }
 
-    /// The id of the cluster for which a user's passwords are [hashed](SlowHash::of), unless it is this one. A user from the
-    /// backup of another cluster keeps that id, since nobody has the passwords to hash them anew.
+    /// The cluster id that a user's passwords are [salted](SlowHash::of) with, if it is not this cluster's. A user
+    /// restored from another cluster's backup keeps that id, since the passwords are not available for rehashing.
     #[must_use]
     pub fn salt(&self, name: &[u8]) -> Option<u128> {
         self.get(name)?.salt
@@ -101,7 +101,7 @@ impl Table {
         self.users.values().map(|(user, _)| &**user)
     }
 
-    /// The table after the change with this number. Tokens that have expired are left out.
+    /// Returns the table with a change applied, as change `number`. Expired join tokens are dropped.
     ///
     /// # Errors
     /// If the change is refused.
@@ -138,7 +138,8 @@ impl Table {
         Ok(table)
     }
 
-    /// Notes the time in the users whose rules were others in the table before. Older releases cannot read that.
+    /// Records `wall_ms` in each user whose rules differ from those in `before`. Older releases cannot decode that
+    /// field.
     pub fn date_rules(&mut self, before: &Self, wall_ms: u64) {
         for earlier in before.users() {
             if let Some(user) = self
@@ -180,7 +181,7 @@ impl Table {
         self.users.insert(user.name.clone(), (Arc::new(user), line));
     }
 
-    /// The stored form.
+    /// Encodes the table for storage.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let settings = self.settings.iter();
@@ -190,7 +191,8 @@ impl Table {
         lines.join(&b'\n')
     }
 
-    /// Reads the stored form of a later table; no bytes are the default one. `None` if they are not understood.
+    /// Decodes a newer table, reusing this table's unchanged users. Empty input gives the default table, and invalid
+    /// input `None`.
     #[must_use]
     pub fn decode_next(&self, bytes: &[u8]) -> Option<Self> {
         if bytes.is_empty() {

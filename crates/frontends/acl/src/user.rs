@@ -1,30 +1,30 @@
-//! A user.
+//! One ACL user: its flags, passwords and selectors, its permission checks, and its encoding.
 
 use crate::password::{SlowHash, from_hex, hex};
 use crate::rule::{Problem, Rule};
 use crate::selector::{Denial, Request, Rights, Selector};
 
-/// Stands where Redis shows the SHA-256 of a password.
+/// Shown where Redis shows the SHA-256 of a password.
 pub const PLACEHOLDER: &str = "<hidden>";
 
 /// A user with its passwords and rules.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct User {
     pub(crate) name: Vec<u8>,
-    /// The change that made it. A user that was deleted and made again is another one.
+    /// The number of the change that created the user. A user that is deleted and recreated is a different user.
     pub(crate) born: u64,
-    /// The wall clock at which a join token ends.
+    /// For a join token: the wall-clock time at which it expires.
     pub(crate) expires_ms: Option<u64>,
-    /// The wall clock at the last change of its rules; 0 if none is known.
+    /// The wall-clock time of the last change of the user's rules; 0 if unknown.
     pub(crate) ruled_ms: u64,
     is_on: bool,
     /// `None`: any password will do.
     passwords: Option<Vec<SlowHash>>,
-    /// The id of the cluster that they were hashed for, if they have come from another one.
+    /// The cluster id that the passwords are salted with, if they were restored from another cluster.
     pub(crate) salt: Option<u128>,
-    /// Redis's flag about RESTORE, which is only listed: payloads are always checked.
+    /// Redis's `sanitize-payload` flag for RESTORE. It is only listed: payloads are always checked.
     sanitizes: Option<bool>,
-    /// There is at least one.
+    /// Never empty.
     selectors: Vec<Selector>,
 }
 
@@ -53,25 +53,25 @@ impl User {
         }
     }
 
-    /// Its name.
+    /// The user's name.
     #[must_use]
     pub fn name(&self) -> &[u8] {
         &self.name
     }
 
-    /// Tells it from earlier and later users of its name.
+    /// Distinguishes this user from earlier and later users with the same name.
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.born
     }
 
-    /// Whether it can still read every key that it could at any time since then.
+    /// Whether the user can still read every key that it could read at any time since `since_ms`.
     #[must_use]
     pub fn has_kept_its_keys(&self, since_ms: u64) -> bool {
         self.ruled_ms < since_ms || self.selectors.iter().all(Selector::reads_all_keys)
     }
 
-    /// Whether it is a join token that has not expired.
+    /// Whether the user is a join token that has not expired.
     #[must_use]
     pub fn is_token(&self, wall_ms: u64) -> bool {
         self.expires_ms.is_some_and(|end_ms| wall_ms < end_ms)
@@ -95,13 +95,13 @@ impl User {
             && self.passwords.as_ref().is_none_or(|all| all.contains(&password))
     }
 
-    /// Whether a login with a certificate in its name succeeds. A join token takes none.
+    /// Whether a login with a certificate in this user's name succeeds. Join tokens accept no certificate.
     #[must_use]
     pub fn accepts_certificate(&self) -> bool {
         self.is_on && self.expires_ms.is_none()
     }
 
-    /// How many passwords it has; `None` if any will do.
+    /// How many passwords the user has; `None` if any password is accepted.
     #[must_use]
     pub fn passwords(&self) -> Option<usize> {
         self.passwords.as_ref().map(Vec::len)
@@ -111,16 +111,16 @@ impl User {
         self.passwords().is_some_and(|count| count > 0)
     }
 
-    /// Its own rules, and then those in parentheses.
+    /// The root selector, followed by those that were given in parentheses.
     #[must_use]
     pub fn selectors(&self) -> &[Selector] {
         &self.selectors
     }
 
-    /// Whether it may run a command.
+    /// Checks whether the user may run a command.
     ///
     /// # Errors
-    /// Why not.
+    /// The part of the request that is not allowed.
     pub fn judge(&self, request: &Request<'_>) -> Result<(), Denial> {
         let mut told = Denial::Command;
         for selector in &self.selectors {
@@ -132,27 +132,27 @@ impl User {
         Err(told)
     }
 
-    /// Whether one of its patterns lets it read a key.
+    /// Whether one of the user's patterns allows reading a key.
     #[must_use]
     pub fn may_read_key(&self, key: &[u8]) -> bool {
         self.selectors.iter().any(|selector| selector.reads_key(key))
     }
 
-    /// Whether it may run a command that also reads keys which it does not name.
+    /// Whether the user may run a command that also reads keys which it does not name.
     #[must_use]
     pub fn may_read_any_key(&self, request: &Request<'_>) -> bool {
         let mut selectors = self.selectors.iter();
         selectors.any(|selector| selector.reads_all_keys() && selector.judge(request).is_ok())
     }
 
-    /// Whether it may run a command that writes keys which it does not name.
+    /// Whether the user may run a command that writes keys which it does not name.
     #[must_use]
     pub fn may_write_any_key(&self, request: &Request<'_>) -> bool {
         let mut selectors = self.selectors.iter();
         selectors.any(|selector| selector.writes_all_keys() && selector.judge(request).is_ok())
     }
 
-    /// Whether it may run a command on all keys in `[start, end)`. An empty end is open.
+    /// Whether the user may run a command on all keys in `[start, end)`. An empty `end` is unbounded.
     #[must_use]
     pub fn may_use_range(&self, request: &Request<'_>, start: &[u8], end: &[u8], needed: Rights) -> bool {
         let mut selectors = self.selectors.iter();
@@ -198,7 +198,7 @@ impl User {
         Ok(())
     }
 
-    /// Its flags, as Redis lists them.
+    /// The user's flags, as Redis lists them.
     #[must_use]
     pub fn flags(&self) -> Vec<&'static str> {
         let mut flags = vec![if self.is_on { "on" } else { "off" }];
@@ -213,7 +213,7 @@ impl User {
         flags
     }
 
-    /// Its line in `ACL LIST`, which holds no secret.
+    /// The user's line in `ACL LIST`. It contains no secret.
     #[must_use]
     pub fn describe(&self) -> Vec<u8> {
         let mut words = vec![
@@ -233,7 +233,7 @@ impl User {
         words.join(&b' ')
     }
 
-    /// Its line in the stored table.
+    /// The user's line in the stored table.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut flags = self.flags().join(" ");
         for hash in self.passwords.iter().flatten() {
@@ -245,7 +245,7 @@ impl User {
         }
         let head = format!("{}\t{}\t{flags}", self.born, self.expires_ms.unwrap_or(0));
         let mut fields = vec![self.name.clone(), head.into_bytes()];
-        // `~*` would refuse the patterns behind it.
+        // `%RW~` instead of `~`, because the parser refuses any pattern after `~*`.
         fields.extend(self.selectors.iter().map(|selector| selector.describe("%RW~")));
         fields.join(&b'\t')
     }

@@ -1,4 +1,5 @@
-//! Ids, slots and tokens as clients write them, in a command or in a URL. Each function fails with the error reply.
+//! Parses the ids, slots and tokens that clients write in a command or a URL. Each error is the text of the error
+//! reply.
 
 use std::fmt::Write as _;
 use std::str::FromStr;
@@ -11,22 +12,22 @@ use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::CONTROLLER;
 use quorate_store::{SLOTS, ShardRoute};
 
-/// What is wrong with an argument.
+/// The error reply for an invalid argument.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Invalid(pub &'static str);
 
-/// For a lookup of shards.
+/// The usage error for a lookup of shards.
 pub const MAP_USAGE: Invalid = Invalid(
     "ERR usage: QUORATE MAP [SHARD <shard> | KEY <key> | SLOT <slot> | BEFORE <slot> | FROM <slot> <limit>]",
 );
 
-/// For a change of the placement.
+/// The usage error for a placement change.
 pub const PLACE_USAGE: Invalid = Invalid(
     "ERR usage: QUORATE PLACE|PLAN JOIN <group>=<store>[,<store> ...] ..., LEAVE <group> ..., MOVE <shard> <group>, \
      GROUP <group> ADD|REMOVE <store> ... or REBALANCE",
 );
 
-/// A number without a plus sign.
+/// Parses a number. A leading plus sign is refused.
 #[must_use]
 pub fn number<T: FromStr>(text: &[u8]) -> Option<T> {
     std::str::from_utf8(text)
@@ -36,21 +37,21 @@ pub fn number<T: FromStr>(text: &[u8]) -> Option<T> {
         .ok()
 }
 
-/// A store's id.
+/// Parses a store id.
 pub fn store(text: &[u8]) -> Result<StoreId, Invalid> {
     number(text)
         .map(StoreId)
         .ok_or(Invalid("ERR the store is not a number"))
 }
 
-/// A shard's id.
+/// Parses a shard id.
 pub fn shard(text: &[u8]) -> Result<ShardId, Invalid> {
     number(text)
         .map(ShardId)
         .ok_or(Invalid("ERR the shard is not a number"))
 }
 
-/// The route of a shard that must be known here. The controller's has none.
+/// Finds a shard's route, and fails if the shard is unknown here. The controller's shard has no route.
 pub fn route(shard: ShardId, routes: &[ShardRoute]) -> Result<Option<&ShardRoute>, Invalid> {
     match routes.iter().find(|route| route.shard == shard) {
         None if shard != CONTROLLER => Err(Invalid(
@@ -60,27 +61,27 @@ pub fn route(shard: ShardId, routes: &[ShardRoute]) -> Result<Option<&ShardRoute
     }
 }
 
-/// A slot.
+/// Parses a hash slot.
 pub fn slot(text: &[u8]) -> Result<u16, Invalid> {
     number(text)
         .filter(|slot| *slot < SLOTS)
         .ok_or(Invalid("ERR the slot is not a number from 0 to 16383"))
 }
 
-/// A [`number`] as the first slot of a new shard.
+/// Checks that a parsed [`number`] can be the first slot of a new shard.
 pub fn split_slot(number: Option<u16>) -> Result<u16, Invalid> {
     number
         .filter(|slot| (1..SLOTS).contains(slot))
         .ok_or(Invalid("ERR the slot is not a number from 1 to 16383"))
 }
 
-/// The name of an ordered key space.
+/// Parses the name of an ordered key space.
 #[must_use]
 pub fn key_space(text: &[u8]) -> Option<KeySpace> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// A key as the first one of a new shard.
+/// Checks that a key can be the first key of a new shard.
 pub fn split_key(space: KeySpace, key: &[u8]) -> Result<Address, Invalid> {
     if key.is_empty() || key.len() > KEY_BYTES_MAX {
         return Err(Invalid(
@@ -90,7 +91,7 @@ pub fn split_key(space: KeySpace, key: &[u8]) -> Result<Address, Invalid> {
     Ok(Address::from_key(space, key))
 }
 
-/// So many shards from a slot on.
+/// Parses a lookup of `limit` shards, starting at the slot `first`.
 pub fn shards_from(first: &[u8], limit: &[u8]) -> Result<ShardLookup, Invalid> {
     Ok(ShardLookup::From {
         slot: slot(first)?,
@@ -98,7 +99,7 @@ pub fn shards_from(first: &[u8], limit: &[u8]) -> Result<ShardLookup, Invalid> {
     })
 }
 
-/// The number of a config, if one is given; -1 is the newest.
+/// Parses the optional number of a config; -1 means the newest.
 pub fn config(given: &[&[u8]]) -> Result<i64, Invalid> {
     match given {
         [] => Ok(-1),
@@ -112,7 +113,7 @@ pub fn config(given: &[&[u8]]) -> Result<i64, Invalid> {
     }
 }
 
-/// A recovery as a text, which the client returns unchanged.
+/// Encodes a recovery plan as an opaque token, which the client sends back to confirm it.
 pub(crate) fn token(recovery: &Recovery) -> Bytes {
     let mut bytes = Vec::new();
     encode_recovery(&mut bytes, recovery);
@@ -124,7 +125,7 @@ pub(crate) fn token(recovery: &Recovery) -> Bytes {
     text.into()
 }
 
-/// The recovery that a token stands for.
+/// Decodes a token from `QUORATE RECOVER PLAN`.
 pub fn recovery(token: &[u8]) -> Result<Recovery, Invalid> {
     let digit = |byte: &u8| char::from(*byte).to_digit(16);
     let pairs = token.chunks(2).map(|pair| match pair {

@@ -1,8 +1,8 @@
-//! The lines that say who has changed what.
+//! The audit log: who has run which administrative command, and with what outcome.
 
 use crate::gate::quoted;
 
-/// The target of the log lines that say who has done what.
+/// The log target of audit lines.
 pub const AUDIT: &str = "quorate_audit";
 const WORDS_MAX: usize = 32;
 
@@ -26,7 +26,7 @@ impl Audit {
         }
     }
 
-    /// Logs how far it has come: `begun`, `ok`, an error and so on.
+    /// Logs the command with its state or outcome: `begun`, `ok` or an error.
     pub fn log(&self, outcome: &str) {
         tracing::info!(target: AUDIT, by = self.by, command = self.command, outcome, "administrative command");
     }

@@ -1,5 +1,8 @@
-//! Logins and rights. Every request passes [`Access::admission`], has a login from [`Access::log_in`],
-//! [`Access::log_in_by_certificate`] or [`Login::without_password`], and then passes [`judge`].
+//! Authentication and authorization, shared by all front ends.
+//!
+//! Every request first passes [`Access::admission`], which checks that the node's users are current. It then needs a
+//! login from [`Access::log_in`], [`Access::log_in_by_certificate`] or [`Login::without_password`], and finally passes
+//! the permission check, [`judge`].
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,27 +10,27 @@ use std::sync::Arc;
 use quorate_acl::{Denial, Login, Request, SlowHash, Table, User};
 use quorate_store::Standing;
 
-/// Why a node that cannot confirm its users serves nobody.
+/// The error text of a node that serves nobody because it cannot confirm that its users are current.
 pub const CUT_OFF: &str = "no majority: this node is cut off, and cannot know who may do what";
-/// The most that `ACL LOG` and the audit keep of a client's text.
+/// How many bytes of a client's text `ACL LOG` and the audit log keep.
 const QUOTED_BYTES_MAX: usize = 1024;
-/// A login with a longer name fails at once, so that those which wait for their hashes hold little memory.
+/// A login with a longer name fails at once, which bounds the memory of logins that wait for their hash.
 const NAME_BYTES_MAX: usize = 16 << 10;
 
-/// Who may do what on a node.
+/// A node's access control state.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     /// The users.
     pub users: Arc<Table>,
-    /// Whether they are known to be the newest.
+    /// Whether the users are known to be current.
     pub standing: Standing,
     /// Whether a node needs a token to join.
     pub needs_token: bool,
-    /// What an operator should know of the node's locks.
+    /// Security warnings for the operator.
     pub warnings: Vec<String>,
 }
 
-/// When a request can be judged.
+/// When a request's permissions can be checked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Admission {
     /// At once.
@@ -36,22 +39,22 @@ pub enum Admission {
     Later,
 }
 
-/// How far a login has come.
+/// The state of a login attempt.
 #[derive(Debug)]
 pub enum Attempt {
-    /// It has succeeded.
+    /// The login has succeeded.
     Accepted(Login),
-    /// It is tried again with the slow hash of its password.
+    /// The login must be tried again with the slow hash of its password.
     NeedsHash,
-    /// It has failed.
+    /// The login has failed.
     Rejected,
 }
 
 impl Access {
-    /// U1: nothing is judged by users that may be out of date.
+    /// Whether permissions can be checked now. They are never checked against users that may be out of date (U1).
     ///
     /// # Errors
-    /// If the node has given up waiting for them.
+    /// If the node has given up waiting for its users to be confirmed.
     #[inline]
     pub fn admission(&self) -> Result<Admission, Denied> {
         match self.standing {
@@ -61,7 +64,8 @@ impl Access {
         }
     }
 
-    /// The login of a client whose certificate has this name. Without such a user it is that of a client without one.
+    /// Logs in the user that a client certificate names. If there is no such user, the client is treated as if it had
+    /// no certificate.
     #[must_use]
     pub fn log_in_by_certificate(&self, name: &[u8]) -> Option<Login> {
         match self.users.get(name) {
@@ -70,7 +74,7 @@ impl Access {
         }
     }
 
-    /// Tries a login, at first without the hash.
+    /// Tries a password login. The first attempt passes no `hash`, because the slow hash may not be needed.
     #[must_use]
     pub fn log_in(&self, name: &[u8], hash: Option<SlowHash>, wall_ms: u64) -> Attempt {
         let accepts =
@@ -88,10 +92,10 @@ impl Access {
     }
 }
 
-/// Whether a user may make a request.
+/// Checks whether a user may make a request.
 ///
 /// # Errors
-/// What its rules forbid.
+/// The command, key or channel that the user's rules forbid.
 #[inline]
 pub fn judge(user: &User, request: &Request<'_>) -> Result<(), Forbidden> {
     user.judge(request).map_err(|denial| {
@@ -116,13 +120,13 @@ pub enum Denied {
     /// The client has not logged in.
     #[error("NOAUTH Authentication required.")]
     NoLogin,
-    /// Its login has failed.
+    /// The login has failed.
     #[error("WRONGPASS invalid username-password pair or user is disabled.")]
     WrongPassword,
-    /// Its password was not checked.
+    /// The password was not checked, because of the rate limit.
     #[error("ERR too many logins from this host are being checked; try again later")]
     TooManyLogins,
-    /// Its user's rules are against it.
+    /// The user's rules forbid the request.
     #[error("NOPERM this user has no permissions to {0}")]
     Forbidden(Forbidden),
 }
@@ -132,7 +136,7 @@ pub enum Denied {
 pub struct Forbidden {
     /// Whether it is a command, a key or a channel.
     pub denial: Denial,
-    /// Its name.
+    /// The name of the command, key or channel.
     pub object: Vec<u8>,
 }
 
@@ -189,7 +193,7 @@ impl Refusal {
     }
 }
 
-/// As much of a client's text as is kept or logged.
+/// Truncates a client's text to the length that is kept or logged.
 #[must_use]
 pub fn quoted(text: &[u8]) -> &[u8] {
     &text[..text.len().min(QUOTED_BYTES_MAX)]

@@ -1,16 +1,17 @@
-//! What lies between the front ends and the store. A front end parses and encodes. Who may do what, and what an answer means,
-//! is decided here, so that no protocol is a way around the rules of another. Nothing here does I/O or reads a clock.
+//! The layer between the front ends (RESP, HTTP, gRPC) and the store. A front end only parses and encodes. Permissions
+//! and the meaning of answers are decided here, so that no protocol can bypass the rules of another. Nothing here does
+//! I/O or reads a clock.
 //!
 //! | module | subject |
 //! | --- | --- |
-//! | `gate` | logins and rights, and what is kept of refusals |
-//! | `audit` | the lines that say who has changed what |
-//! | `request` | typed requests: the right that each needs, and what it asks of the store |
-//! | [`arguments`] | ids, slots and tokens as clients write them |
-//! | [`ordered`] | calls on ordered keys, and the rights that they need |
+//! | `gate` | authentication, authorization, and the entries of `ACL LOG` |
+//! | `audit` | the audit log of administrative commands |
+//! | `request` | typed requests: the permission that each needs, and what it asks of the store |
+//! | [`arguments`] | parses ids, slots and tokens |
+//! | [`ordered`] | calls on ordered keys, and the permissions that they need |
 //! | `outcome` | typed answers and failures |
-//! | `listing` | what the controller lists, as rows with named fields |
-//! | `survey` | hot keys and slow commands of all nodes |
+//! | `listing` | the controller's lists, as rows with named fields |
+//! | `survey` | merges the reports of all nodes: hot keys, slow commands, whether a node may stop |
 
 pub mod arguments;
 pub mod ordered;

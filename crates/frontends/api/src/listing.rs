@@ -1,4 +1,5 @@
-//! What the controller lists, as rows with named fields. Each front end encodes them in its own way.
+//! Converts the controller's lists (stores, shards, moves and so on) to rows with named fields, which each front end
+//! encodes in its own way.
 
 use bytes::Bytes;
 use quorate_proto::{
@@ -30,7 +31,7 @@ pub enum Listing {
 }
 
 impl Listing {
-    /// That of a query. `replicas` is the number that each shard should have.
+    /// The kind of list that answers a query. `replicas` is the target number of replicas per shard.
     #[must_use]
     pub fn of(query: &ControlQuery, replicas: Option<u8>) -> Self {
         match query {
@@ -86,7 +87,7 @@ fn number(value: impl Into<u64>) -> Field {
     Field::Number(Some(value.into()))
 }
 
-/// A row that begins with a shard and what it holds. Only ordered shards have the fields for keys, whose bytes are escaped.
+/// A row that starts with a shard's id and range. Only ordered shards have the key fields, whose bytes are escaped.
 fn of_shard(shard: ShardId, span: &Span, rest: impl IntoIterator<Item = (&'static str, Field)>) -> Row {
     let slot = |slot: u16| Field::Number(span.has_hash_slots().then_some(slot.into()));
     let key = |key: &[u8]| Field::Text(key.escape_ascii().collect());
@@ -110,7 +111,7 @@ fn of_shard(shard: ShardId, span: &Span, rest: impl IntoIterator<Item = (&'stati
     row
 }
 
-/// A shard as a node knows it, without the controller.
+/// The row of a shard from this node's own routes, without asking the controller.
 #[must_use]
 pub fn route_row(route: &ShardRoute) -> Row {
     let leader = Field::Number(route.leader.map(|store| store.0));

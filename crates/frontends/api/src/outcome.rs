@@ -1,4 +1,5 @@
-//! Typed answers and failures. A front end maps a [`Fault`] to its own status codes, and passes the text on unread.
+//! Typed answers and failures. A front end maps a [`Fault`] to its own status codes, and passes the text on without
+//! parsing it.
 
 use quorate_proto::{Answer, CommandError};
 use quorate_store::{ClientOutcome, Refusal, error_replies};
@@ -13,40 +14,40 @@ pub type Outcome = Result<Done, Failed>;
 /// The answer to a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Done {
-    /// There is no more to say.
+    /// Success, without data.
     Ok,
-    /// The number of the config that has a change of the placement.
+    /// The number of the config that contains a placement change.
     Config(i64),
-    /// What was asked for.
+    /// The requested list.
     Listed(Field),
     /// What the store has answered to a [`Call`](crate::ordered::Call).
     Answer(Answer),
-    /// The answer to a read is longer than its caller has room for.
+    /// The answer to a read exceeds the caller's size limit.
     TooLong,
 }
 
-/// A request that has no answer.
+/// A failed request.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{text}")]
 pub struct Failed {
-    /// For programs.
+    /// The kind of failure, for programs.
     pub fault: Fault,
-    /// For people. It is the error that a Redis client would get.
+    /// The message for people. It is the error that a Redis client would get.
     pub text: String,
 }
 
 /// What a caller can do about a failure. Only after [`Fault::Unknown`] can the request have taken effect (O1).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
-    /// It must log in.
+    /// The caller must log in.
     Unauthenticated,
-    /// Its user may not do this.
+    /// The caller's user lacks the permission.
     Forbidden,
-    /// The text says what stands against it.
+    /// The request was rejected, for the reason in the text.
     Refused,
     /// The same request may succeed later.
     Unavailable,
-    /// It may or may not take effect, now or later.
+    /// The request may or may not take effect, now or later.
     Unknown,
 }
 
@@ -94,10 +95,10 @@ impl From<CommandError> for Failed {
     }
 }
 
-/// What the store will answer.
+/// The kind of answer that a request expects from the store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Expected {
-    /// That a change was made.
+    /// The confirmation of a change.
     Change,
     /// A list from the controller.
     Listing(Listing),
@@ -108,7 +109,7 @@ pub enum Expected {
 }
 
 impl Expected {
-    /// What the store's outcome means.
+    /// Interprets the store's outcome.
     ///
     /// # Errors
     /// Why there is no answer.

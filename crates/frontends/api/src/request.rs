@@ -1,4 +1,5 @@
-//! Typed requests. Each has the rights and the audit line of the `QUORATE` command that does the same.
+//! Typed requests, for HTTP and gRPC. Each needs the same permission, and writes the same audit line, as the equivalent
+//! `QUORATE` command.
 
 use std::collections::BTreeSet;
 
@@ -21,9 +22,9 @@ use crate::survey::survey_right;
 /// What a front end without sessions can ask of a worker.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
-    /// Whether the caller may see the node's state and figures.
+    /// Checks that the caller may see the node's status and metrics.
     Observe,
-    /// What all nodes have seen of their clients, or whether this one may stop. The nodes are asked, not the store.
+    /// A question for all nodes instead of the store: hot keys, slow commands, or whether this node may stop.
     Survey(Subject),
     /// The stores, or one of them.
     Stores(Option<StoreId>),
@@ -33,11 +34,11 @@ pub enum Request {
     Config(i64),
     /// The shards that are moving.
     Moves,
-    /// What a change of the placement would do.
+    /// A dry run of a placement change.
     Plan(PlacementCommand),
     /// Changes the placement.
     Place(PlacementCommand),
-    /// Changes what a store is used for.
+    /// Drains, undrains or removes a store.
     SetStore(StoreId, Service),
     /// Hands a shard's leadership to a store.
     Transfer(ShardId, StoreId),
@@ -47,11 +48,12 @@ pub enum Request {
     SplitAt(KeySpace, Vec<u8>),
     /// The shards that have no majority without these stores.
     Losses(BTreeSet<StoreId>),
-    /// Removes these stores, and lets the shards go on whose tokens are given.
+    /// Removes these lost stores, and recovers the shards whose tokens are given.
     Recover(BTreeSet<StoreId>, Vec<String>),
-    /// Concerns ordered keys, and has rights of its own.
+    /// A call on ordered keys, which has its own permission rules.
     Ordered(Call),
-    /// A request like this one whose argument could not be read. As with a command, only who has the right to it is told so.
+    /// A request like the inner one whose argument could not be parsed. As with a command, the permission is checked
+    /// before the error is reported.
     Malformed(Box<Request>, Invalid),
 }
 
@@ -62,12 +64,12 @@ pub struct Prepared {
     pub target: Target,
     /// The read or change.
     pub body: ForwardBody,
-    /// How its outcome is read.
+    /// How to interpret the outcome.
     pub expected: Expected,
 }
 
 impl Request {
-    /// Whether a user may make it.
+    /// Checks whether a user may make the request.
     ///
     /// # Errors
     /// What its rules forbid.
@@ -96,7 +98,7 @@ impl Request {
         judge(user, &request)
     }
 
-    /// The command that the audit shows for it, if it is audited.
+    /// The equivalent command for the audit log, if the request is audited.
     #[must_use]
     pub fn audited(&self) -> Option<String> {
         let words = match self {
@@ -123,10 +125,11 @@ impl Request {
         Some(format!("QUORATE {}", words.trim_end()))
     }
 
-    /// What it asks of the store, if anything. `replicas` is the number that each shard should have.
+    /// Converts the request to one for the store, if it needs the store. `replicas` is the target number of replicas
+    /// per shard.
     ///
     /// # Errors
-    /// If an argument cannot be right.
+    /// If an argument is invalid.
     pub fn prepare(self, routes: &[ShardRoute], replicas: Option<u8>) -> Result<Option<Prepared>, Invalid> {
         let list = |query| Prepared {
             target: Target::Shard(CONTROLLER),
@@ -194,7 +197,7 @@ impl Request {
     }
 }
 
-/// A change of the placement as the words behind `QUORATE PLACE`.
+/// Formats a placement change as the arguments of `QUORATE PLACE`.
 #[must_use]
 pub fn placement_words(command: &PlacementCommand) -> Vec<String> {
     let mut words = Vec::new();

@@ -1,4 +1,5 @@
-//! Answers that are put together from a report of each node: hot keys, slow commands, and whether a node may stop.
+//! Surveys: answers that are merged from one report per node. They cover hot keys, slow commands, and whether a node
+//! may stop.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,13 +43,13 @@ impl Survey {
         }
     }
 
-    /// Whether the reports allow the node that has asked to stop. Without its own, its shards are not known.
+    /// Whether the reports allow `asker` to stop. Its own report is required, since that lists its shards.
     #[must_use]
     pub fn allows_stop(&self, asker: StoreId) -> bool {
         self.stop.contains_key(&asker) && obstacles_to_stop(asker, &self.stop).is_empty()
     }
 
-    /// The answer for the node `asker`, with those of `stores` that have not reported.
+    /// Merges the reports into the answer for `asker`. Those of `stores` that have not reported are listed as missing.
     #[must_use]
     pub fn list(
         mut self,
@@ -98,7 +99,7 @@ impl Survey {
     }
 }
 
-/// What a user's rules must allow: the command that shows or does as much.
+/// The command and first argument that a user must be allowed to run for a survey: one that reveals or does as much.
 #[must_use]
 pub fn survey_right(subject: Subject) -> (&'static str, &'static str) {
     match subject {

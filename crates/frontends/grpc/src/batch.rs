@@ -1,4 +1,5 @@
-//! `BatchCommands`: many calls in one stream. They run side by side, and are answered as they end.
+//! TiKV's `BatchCommands`: many calls in one stream. They run concurrently, and are answered in the order in which they
+//! finish.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,9 +16,9 @@ use crate::outbox::Outbox;
 use crate::session::Session;
 use crate::status::malformed;
 
-/// Calls of a stream at a time.
+/// The most concurrent calls of one stream.
 const RUNNING_MAX: usize = 256;
-/// A batch takes no more responses once it has so many bytes.
+/// A batch takes no more responses once it has this many bytes.
 const BATCH_BYTES: usize = 256 << 10;
 
 /// `BatchCommandsRequest`. Each call is a message with one field, whose number names the method.
@@ -31,8 +32,8 @@ struct Requests {
 
 struct Ended {
     id: u64,
-    /// The number of the method, and its response. A call has no status of its own: without a response, clients take its
-    /// outcome as unknown.
+    /// The method's number and its response. A call in a batch has no gRPC status; clients treat a missing response as
+    /// an unknown outcome.
     response: Option<(u32, Bytes)>,
 }
 
@@ -78,7 +79,7 @@ fn calls(message: Bytes) -> Result<VecDeque<(u64, Bytes)>, Status> {
     Ok(ids.into_iter().zip(calls).collect())
 }
 
-/// An error ends the stream, which is the only way to tell the client its cause.
+/// Runs one call. Returning an error ends the whole stream, which is the only way to tell the client the cause.
 async fn run(session: Arc<Session>, id: u64, mut call: Bytes) -> Result<Ended, Status> {
     let ((number, kind), mut request) = (encoding::decode_key(&mut call).map_err(malformed)?, Bytes::new());
     encoding::bytes::merge(kind, &mut request, &mut call, DecodeContext::default()).map_err(malformed)?;
@@ -95,7 +96,7 @@ async fn run(session: Arc<Session>, id: u64, mut call: Bytes) -> Result<Ended, S
     Ok(Ended { id, response })
 }
 
-/// Its part of a `BatchCommandsResponse`.
+/// Encodes the call's part of a `BatchCommandsResponse`.
 impl Ended {
     fn response_bytes(&self) -> usize {
         self.response.as_ref().map_or(0, |(number, response)| {

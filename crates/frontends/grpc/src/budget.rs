@@ -1,7 +1,7 @@
-//! The memory that messages may take.
+//! Memory limits for gRPC messages, per connection and per node.
 //!
-//! A message that finds none is refused. If it waited, its bytes would fill the connection's window, and hold up the messages
-//! whose memory it waits for.
+//! A message that exceeds a limit is refused, not queued. If it waited, its bytes would fill the connection's flow
+//! control window, and block the very messages whose memory it waits for.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -11,11 +11,11 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::Status;
 
 const NODE_BYTES_MAX: usize = 256 << 20;
-/// Room for the largest response, both as pairs and encoded.
+/// Enough for the largest response, both as pairs and encoded.
 const CONNECTION_BYTES_MAX: usize = 96 << 20;
-/// Smaller messages are bounded by the number of calls, and served whatever others hold.
+/// Messages up to this size are not charged. The limit on concurrent calls bounds their memory.
 const FREE_BYTES_MAX: usize = 1024;
-/// Calls at a time whose answers may have any size.
+/// The most concurrent calls whose answers may have any size.
 const LONG_ANSWERS_MAX: usize = 2;
 
 /// The memory for the messages of all connections of a node.
@@ -26,7 +26,7 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// What large messages take now.
+    /// The memory that large messages currently use.
     #[must_use]
     pub fn used_bytes(&self) -> usize {
         self.used.load(Relaxed)
@@ -42,7 +42,7 @@ impl Default for Memory {
     }
 }
 
-/// A connection's share.
+/// A connection's share of the node's message memory.
 pub(crate) struct Budget {
     node: Arc<Memory>,
     used: AtomicUsize,
@@ -56,7 +56,7 @@ impl Budget {
         })
     }
 
-    /// A small message needs no charge.
+    /// Reserves memory for a message, or fails at a limit. A small message needs no charge.
     pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> Result<Option<Charge>, Status> {
         if bytes <= FREE_BYTES_MAX {
             return Ok(None);
@@ -85,7 +85,7 @@ impl Budget {
         })
     }
 
-    /// Waits for the turn of a call with a long answer.
+    /// Waits for a permit to make a call with a long answer.
     pub(crate) async fn long_answer(&self) -> Option<SemaphorePermit<'_>> {
         self.node.long_answers.acquire().await.ok()
     }

@@ -1,4 +1,5 @@
-//! Between tonic and prost. tonic sees every message as bytes, so its code is compiled once for all methods.
+//! Connects tonic and prost. tonic sees every message as plain bytes, so its generic code is compiled once for all
+//! methods.
 
 use std::sync::Arc;
 
@@ -12,12 +13,12 @@ use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder
 use crate::budget::Budget;
 use crate::status::malformed;
 
-/// A field of two bytes can take forty times as much when it is decoded.
+/// Limits the fields of a message, because a two-byte field can take forty times as much memory once decoded.
 const FIELDS_MAX: usize = 4 * BATCH_KEYS_MAX;
 /// A buffer serves one message, and most are short.
 const BUFFER_BYTES: usize = 256;
 
-/// Passes messages on as they are, and charges for requests.
+/// A codec that passes messages through unchanged, and charges requests to the memory budget.
 #[derive(Clone)]
 pub(crate) struct Verbatim(pub(crate) Arc<Budget>);
 

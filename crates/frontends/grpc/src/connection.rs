@@ -21,12 +21,12 @@ use crate::outbox::Outbox;
 use crate::session::{Node, Pending, Session};
 use crate::{batch, health, timestamps};
 
-/// Calls at a time. Clients queue further ones.
+/// The most concurrent calls. Clients queue further ones.
 const STREAMS_MAX: u32 = 256;
-/// The bytes that a client may send ahead in one call. The connection has twice as many.
+/// The HTTP/2 flow control window of one call. The connection's window is twice as large.
 const WINDOW_BYTES: u32 = 256 << 10;
 const REQUEST_BYTES_MAX: usize = 16 << 20;
-/// Strangers get none of the memory for large messages.
+/// The size limit for requests that need no login. It keeps them from using the memory for large messages.
 const STRANGER_BYTES_MAX: usize = 256;
 const HEADER_BYTES_MAX: u32 = 16 << 10;
 /// How long a connection may stay without a login.
@@ -39,7 +39,7 @@ pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
 
-/// Serves a connection until it ends. The scheduler's calls are answered for `space`.
+/// Serves a connection until it ends. Placement driver (PD) calls are answered for the key space `space`.
 pub async fn serve(socket: Box<dyn Socket>, space: KeySpace, node: Box<dyn Node>, memory: Arc<Memory>) {
     let handshake = h2::server::Builder::new()
         .max_concurrent_streams(STREAMS_MAX)
@@ -72,7 +72,7 @@ pub async fn serve(socket: Box<dyn Socket>, space: KeySpace, node: Box<dyn Node>
     }
 }
 
-/// Ends when the client turns out to be a stranger, or dead.
+/// Returns when the client turns out to be unauthenticated, or stops answering pings.
 async fn until_unwanted(session: &Session, mut pings: PingPong) {
     sleep(STRANGER_MAX).await;
     while !session

@@ -1,4 +1,4 @@
-//! Why a call fails, and where its response says so.
+//! The errors of a call, and how each method's response reports them.
 //!
 //! Clients take an error in a response as "not applied", and a gRPC status as "unknown". So an unknown outcome is always a
 //! status (O1).
@@ -21,15 +21,16 @@ pub(crate) enum Error {
     Status(Status),
 }
 
-/// What the second field of a response is. The first is its region error.
+/// How a response reports a refusal in its field 2. Field 1 is always the region error.
 #[derive(Clone, Copy)]
 pub(crate) enum Refusals {
     Text,
     /// One key error, or several.
     Keys,
-    /// Pairs, which can have a key error. Older clients would miss one beside them, and see an empty range.
+    /// As pairs that carry a key error. Older clients would overlook an error outside the pairs, and see an empty
+    /// range.
     Pairs,
-    /// It has no place for them.
+    /// The response has no such field, so a refusal becomes a gRPC status.
     Status,
 }
 
@@ -42,7 +43,7 @@ impl Error {
         }])
     }
 
-    /// A region error, to which `cure` adds what the client needs.
+    /// A region error. The closure adds the details that the client needs to retry.
     pub(crate) fn region(why: &str, cure: impl FnOnce(&mut errorpb::Error)) -> Self {
         let mut error = Box::<errorpb::Error>::default();
         error.message = why.to_owned();
@@ -50,7 +51,7 @@ impl Error {
         Self::Region(error)
     }
 
-    /// The response that reports it.
+    /// Encodes the response that reports the error.
     pub(crate) fn response(self, refusals: Refusals) -> Result<Vec<u8>, Status> {
         let mut out = Vec::new();
         match self {

@@ -1,4 +1,4 @@
-//! gRPC's health service. It says what `/servez` says, and needs no login either.
+//! gRPC's standard health service. Like `/servez`, whose answer it gives, it needs no login.
 
 use std::time::Duration;
 

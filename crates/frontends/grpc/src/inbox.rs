@@ -1,4 +1,4 @@
-//! The requests of a call, on their way from HTTP/2 through tonic.
+//! Receives the requests of a call from HTTP/2 through tonic, and charges them to the memory budget.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,13 +16,13 @@ use crate::budget::{Budget, Charge};
 use crate::codec::Verbatim;
 use crate::status::broken;
 
-/// A flag and a length.
+/// A gRPC message starts with a compression flag and a four-byte length.
 const PREFIX_BYTES: usize = 5;
 /// How long a large message may take from its first byte to its last.
 const ARRIVAL_MAX: Duration = Duration::from_secs(60);
 
-/// The requests of a streaming call. Each gets a decoder of its own, because one of tonic's keeps its largest buffer, and
-/// streams last for days.
+/// The requests of a streaming call. Each request gets a new decoder, because a tonic decoder keeps its largest buffer,
+/// and streams last for days.
 pub(crate) struct Inbox {
     body: Metered,
     encoding: Option<CompressionEncoding>,
@@ -41,7 +41,7 @@ impl Inbox {
         }
     }
 
-    /// Nothing is lost if the future is dropped.
+    /// The next request. This is cancel-safe: nothing is lost if the future is dropped.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         let decoder = self.decoder.get_or_insert_with(|| {
             let meter = self.body.meter();
@@ -55,7 +55,8 @@ impl Inbox {
     }
 }
 
-/// The body of a request. tonic allocates what a prefix announces, so that is charged before tonic sees it.
+/// The body of a request. tonic allocates the length that a message's prefix announces, so that length is charged
+/// before tonic sees the prefix.
 #[derive(Clone)]
 pub(crate) struct Metered(Arc<Mutex<Meter>>);
 
@@ -66,7 +67,7 @@ struct Meter {
     bytes_max: usize,
     unread: Bytes,
     place: Place,
-    /// The decoder's large buffers, each with the end of its time.
+    /// The charges for the decoder's large buffers, each with the deadline for the rest of its message.
     reserved: Vec<(Charge, Pin<Box<Sleep>>)>,
 }
 
@@ -125,7 +126,7 @@ impl Body for Metered {
     }
 }
 
-/// How much of a message has gone by.
+/// The position within the current message.
 #[derive(Default)]
 struct Place {
     prefix_bytes: usize,
@@ -134,7 +135,8 @@ struct Place {
 }
 
 impl Place {
-    /// Returns how many bytes of a chunk belong to the message, and its length if the prefix ends among them, or else 0.
+    /// Returns how many bytes of a chunk belong to the current message, and the message's length if its prefix ends in
+    /// this chunk (otherwise 0).
     fn advance(&mut self, mut chunk: &[u8]) -> (usize, usize) {
         let of_prefix = chunk.len().min(PREFIX_BYTES - self.prefix_bytes);
         for _ in 0..of_prefix {

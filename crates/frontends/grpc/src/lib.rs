@@ -1,20 +1,20 @@
 //! The gRPC front end: the calls of TinyKV and TiKV (`docs/grpc.md`, ADR 21).
 //!
-//! It decodes a call, checks the region that it names against the node's [`Map`], makes typed calls through a [`Node`], and
-//! encodes the outcome. Rights are judged by the workers, and the rules of transactions by the shards.
+//! It decodes a call, checks the region that it names against the node's [`Map`], makes typed calls through a [`Node`],
+//! and encodes the outcome. The workers check permissions, and the shards enforce the rules of transactions.
 //!
 //! | module | subject |
 //! | --- | --- |
 //! | `connection` | HTTP/2: a task for each call, cancellation, dead clients |
-//! | `inbox`, `outbox`, `codec` | what joins tonic to HTTP/2 and to prost |
-//! | `budget`, `timer` | the memory that messages may take; metrics |
+//! | `inbox`, `outbox`, `codec` | connect tonic to HTTP/2 and to prost |
+//! | `budget`, `timer` | memory limits for messages; metrics |
 //! | `methods` | the table of calls |
 //! | `raw`, `txn`, `pessimistic`, `tinykv` | calls on keys |
-//! | `batch` | many of those in one stream |
-//! | `scheduler`, `timestamps`, `health` | the other services |
-//! | `scope` | the region of a call, and the steps in which a range is done |
-//! | `errors`, `status` | why a call fails, and where its response says so |
-//! | `session`, `map` | what a connection has of its node |
+//! | `batch` | many calls on keys in one stream |
+//! | `scheduler`, `timestamps`, `health` | the placement driver (PD), its timestamp oracle, and health checks |
+//! | `scope` | checks a call's region, and works through a range in pages |
+//! | `errors`, `status` | the errors of a call, and how a response reports them |
+//! | `session`, `map` | a connection's access to its node; the regions and stores |
 //! | `messages` | generated from `proto/` |
 
 mod batch;

@@ -1,7 +1,8 @@
-//! Regions and stores as clients are told of them.
+//! The regions and stores as they are reported to clients.
 //!
-//! Any node can serve any region, by forwarding. So where a leader is unknown, down or has no gRPC address, the node that is
-//! asked stands in for it. Clients then wait there for an election, instead of using up their retries.
+//! Any node can serve any region by forwarding. So if a region's leader is unknown, is down or has no gRPC address, the
+//! node reports itself as a stand-in leader. Clients then wait on it for the election, instead of using up their
+//! retries.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ pub struct Map {
     pub(crate) cluster: u64,
     pub(crate) own: StoreId,
     pub(crate) stores: BTreeMap<StoreId, Reach>,
-    /// By key space, then by key.
+    /// Sorted by key space, then by key.
     regions: Vec<Located>,
     by_id: BTreeMap<u64, usize>,
 }
@@ -31,22 +32,22 @@ pub struct Map {
 pub struct Reach {
     /// `host:port` for each key space that it has an address for.
     pub addresses: BTreeMap<KeySpace, String>,
-    /// Whether it is this store, or connected to it.
+    /// Whether the store is this one, or is connected to it.
     pub is_up: bool,
 }
 
-/// A region, with its span in the forms that calls need.
+/// A region with its key range, both plain and as reported to clients.
 #[derive(Debug)]
 pub(crate) struct Located {
     pub(crate) region: Region,
     pub(crate) space: KeySpace,
     pub(crate) keys: KeyRange,
-    /// As the scheduler's calls have them: transactional clients encode keys.
+    /// The range as placement driver calls report it: encoded, for transactional clients.
     pub(crate) borders: KeyRange,
 }
 
 impl Map {
-    /// The regions come by key space, then by key.
+    /// Builds a map. `regions` must be sorted by key space, then by key.
     #[must_use]
     pub fn new(cluster: u128, own: StoreId, stores: BTreeMap<StoreId, Reach>, regions: Vec<Region>) -> Self {
         let regions = Vec::from_iter(regions.into_iter().filter_map(Located::new));
@@ -73,7 +74,7 @@ impl Map {
         &rest[..rest.partition_point(|located| located.space == space)]
     }
 
-    /// The regions that end behind a key, which is in the form of [`Located::borders`].
+    /// The regions that end after a key, which is encoded like [`Located::borders`].
     pub(crate) fn regions_from(&self, space: KeySpace, key: &[u8]) -> &[Located] {
         let regions = self.regions(space);
         &regions[regions
@@ -90,7 +91,7 @@ impl Map {
         self.stores.get(&store)?.addresses.get(&space)
     }
 
-    /// Where a region's calls are to go.
+    /// The peer that clients should send a region's calls to: its leader, or this node as a stand-in.
     pub(crate) fn leader(&self, located: &Located) -> metapb::Peer {
         let serves =
             |store: &StoreId| self.address(*store, located.space).is_some() && self.stores[store].is_up;

@@ -1,4 +1,5 @@
-//! The table of calls. A function that returns `()` gives the empty response, which means success.
+//! The table of gRPC methods, and routing by path. A handler that returns `()` gives the empty response, which means
+//! success.
 
 use bytes::Bytes;
 use quorate_api::ordered::Call;
@@ -20,7 +21,7 @@ pub(crate) enum Route {
 /// A call with one request and one response.
 pub(crate) struct Method {
     name: &'static str,
-    /// Its field in `BatchCommands`; 0 if it has none.
+    /// The method's field number in `BatchCommands`; 0 if it has none.
     number: u32,
     refusals: Refusals,
     handler: fn(&Session, Bytes) -> Pending<'_, Result<Bytes, Error>>,
@@ -39,7 +40,7 @@ macro_rules! methods {
     };
 }
 
-/// Of both store services.
+/// The methods that TiKV's and TinyKV's store services share.
 static STORE: &[Method] = methods! {
     RawGet, 13, Text, raw::get;
     RawPut, 15, Text, raw::put;
@@ -76,7 +77,7 @@ static TIKV: &[Method] = methods! {
     KvTxnHeartBeat, 26, Keys, txn::heartbeat;
 };
 
-/// Of both schedulers.
+/// The methods that TiKV's placement driver and TinyKV's scheduler share.
 static SCHEDULER: &[Method] = methods! {
     GetMembers, 0, Status, scheduler::members;
     GetRegion, 0, Status, scheduler::region;
@@ -154,7 +155,7 @@ impl Method {
             Ok(response) => return Ok(response),
             Err(error) => error,
         };
-        // A region error shows a part of the map, and perhaps no worker has judged the call yet.
+        // A region error reveals part of the map, and no worker may have checked the caller's permissions yet.
         if matches!(error, Error::Region(_))
             && let Err(failed) = session.node.call(Call::Locate(None)).await
         {

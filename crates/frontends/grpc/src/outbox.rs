@@ -1,4 +1,5 @@
-//! The responses of a call, on their way from tonic to HTTP/2. Each counts as used memory until the client has taken it.
+//! Sends the responses of a call from tonic to HTTP/2. Each is charged to the memory budget until the client has
+//! received it.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -21,7 +22,7 @@ use crate::status::broken;
 
 pub(crate) struct Outbox {
     respond: SendResponse<Bytes>,
-    /// From the headers on.
+    /// Set once the headers are sent.
     stream: Option<SendStream<Bytes>>,
     budget: Arc<Budget>,
 }
@@ -68,7 +69,8 @@ impl Outbox {
                 .ok_or_else(cancelled)?
                 .map_err(broken)?;
         }
-        // An encoder for each message, since it keeps its largest buffer. A client's adds no trailers.
+        // A new encoder for each message, since an encoder keeps its largest buffer. The client variant adds no
+        // trailers.
         let codec = Verbatim(Arc::clone(&self.budget));
         let body = Body::new(EncodeBody::new_client(
             codec,
@@ -105,7 +107,8 @@ impl Outbox {
         cancelled()
     }
 
-    /// The work is pinned by the caller, so that its task holds it only once.
+    /// Runs `work` until it finishes or the client cancels. The caller pins it, so that the task stores the future only
+    /// once.
     pub(crate) async fn unless_cancelled<F: Future>(
         &mut self,
         work: Pin<&mut F>,
@@ -117,7 +120,7 @@ impl Outbox {
         }
     }
 
-    /// Fails only if nobody listens.
+    /// Ends the call with a status. Fails only if the client is gone.
     pub(crate) fn end(&mut self, status: Status) -> Result<(), Status> {
         let Some(stream) = &mut self.stream else {
             return self

@@ -1,4 +1,4 @@
-//! Pessimistic locks, and how waits for them end.
+//! TiKV's pessimistic locks: waiting for a lock by polling, and breaking deadlocks with wait-die.
 
 use std::time::Duration;
 
@@ -15,9 +15,11 @@ use crate::session::Session;
 use crate::status::misfit;
 use crate::txn::write;
 
-/// The longest that a call waits for another's lock. Then its client looks whether the holder lives, and asks again.
+/// The longest that a call waits for another transaction's lock. The client then checks whether the holder is alive,
+/// and retries.
 const LOCK_WAIT_MS_MAX: i64 = 1000;
-/// From when a wait may count as a deadlock. The Rust client gives up after ten calls, and then both sides would lose.
+/// How long a wait must last before it may count as a deadlock. The Rust client gives up after ten calls, and then both
+/// sides would lose.
 const DEADLOCK_MS: u64 = 5000;
 
 pub(crate) async fn lock(
@@ -72,7 +74,7 @@ pub(crate) async fn lock(
     Ok(response)
 }
 
-/// Shards keep no queue of waiters, so this tries again after pauses that double.
+/// Takes the locks, retrying with exponential backoff, because shards keep no queue of waiters.
 async fn lock_within(scope: &Scope<'_>, lock: &PessimisticLock, wait: Duration) -> Result<Vec<Found>, Error> {
     let (deadline, mut pause) = (Instant::now() + wait, Duration::from_millis(2));
     loop {
@@ -89,15 +91,15 @@ async fn lock_within(scope: &Scope<'_>, lock: &PessimisticLock, wait: Duration) 
     }
 }
 
-/// Wait-die, after a grace: every cycle has a transaction that waits for an older one, and that gives way. No node needs to
-/// know the cycle, but a long wait may be taken for one.
+/// Detects deadlocks by wait-die, after a grace period. Every cycle contains a transaction that waits for an older one,
+/// and that transaction is aborted. No node needs a wait-for graph, but a long wait may be mistaken for a deadlock.
 async fn deadlock(
     session: &Session,
     lock: &PessimisticLock,
     errors: &[pb::KeyError],
 ) -> Option<pb::KeyError> {
     let held = || errors.iter().filter_map(|error| error.locked.as_ref());
-    // The primary is locked first, so who waits for it holds nothing.
+    // The primary key is locked first, so a transaction that waits for it holds no locks.
     if held().any(|held| held.key == lock.primary) {
         return None;
     }

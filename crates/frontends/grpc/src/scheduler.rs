@@ -1,4 +1,4 @@
-//! What clients ask of TiKV's placement driver and TinyKV's scheduler. Every node answers as its leader.
+//! The calls of TiKV's placement driver (PD) and TinyKV's scheduler. Every node answers as if it were the PD leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::status::failure;
 
 /// How long a look-up waits for a new key space, or for the other half of a split. Clients wait two seconds or more.
 const REGION_WAIT: Duration = Duration::from_millis(1500);
-/// After this, stores are listed without the controller: clients must find them also while it is down.
+/// After this long, stores are listed without the controller, so that clients can find them while it is down.
 const CONTROLLER_WAIT: Duration = Duration::from_millis(500);
 
 pub(crate) fn header(map: &Map) -> Option<pb::ResponseHeader> {
@@ -32,7 +32,7 @@ pub(crate) fn header(map: &Map) -> Option<pb::ResponseHeader> {
 pub(crate) fn check_cluster(map: &Map, header: Option<pb::RequestHeader>) -> Result<(), Status> {
     match header.unwrap_or_default().cluster_id {
         id if id == map.cluster => Ok(()),
-        // Clients know these words.
+        // Clients match on this wording.
         id => Err(Status::failed_precondition(format!(
             "mismatch cluster id, need {} but got {id}",
             map.cluster
@@ -40,7 +40,7 @@ pub(crate) fn check_cluster(map: &Map, header: Option<pb::RequestHeader>) -> Res
     }
 }
 
-/// The map, if the client may see it.
+/// The current map, after checking that the client may see it. Creates the key space if it does not exist.
 async fn look(session: &Session) -> Result<Arc<Map>, Status> {
     session
         .node
@@ -56,7 +56,7 @@ async fn enter(session: &Session, header: Option<pb::RequestHeader>) -> Result<A
     Ok(map)
 }
 
-/// The same, when the map has a region for the key or that takes too long.
+/// Like `enter`, but waits for a while until the map has a region for the key.
 async fn enter_at(
     session: &Session,
     header: Option<pb::RequestHeader>,
@@ -169,7 +169,7 @@ pub(crate) async fn scan_regions(
     })
 }
 
-/// A store whose address is not known has an empty one.
+/// Lists the stores. An unknown address is left empty.
 async fn stores(session: &Session, map: &Map) -> Vec<Store> {
     let rows = match timeout(CONTROLLER_WAIT, session.node.call(Call::Stores)).await {
         Ok(Ok(Done::Answer(Answer::Bulk(rows)))) => decode_store_rows(&rows).unwrap_or_default(),
@@ -199,7 +199,7 @@ pub(crate) async fn store(
         .into_iter()
         .find(|store| store.id == id)
     {
-        // Not in PD's words, after which the Go client never asks for the store again.
+        // Deliberately not PD's wording, which makes the Go client never ask for the store again.
         None => Err(Status::unknown(format!("this node knows no store {id}"))),
         store => Ok(pb::GetStoreResponse {
             header: header(&map),
@@ -301,7 +301,8 @@ pub(crate) async fn hold_safe_point(
     })
 }
 
-/// The Go client stops reading unless it can look here for a safe point. It needs none, since shards refuse older reads.
+/// The Go client stops reading unless it can poll this etcd key for a safe point. An empty answer is enough, since
+/// shards refuse reads below the safe point.
 pub(crate) async fn etcd_range(
     session: &Session,
     request: etcd::RangeRequest,

@@ -1,7 +1,8 @@
-//! The keys that a call may touch: those of the region that it names, or all.
+//! The scope of a call: the keys of the region that it names, or all keys. Reads and writes go through it.
 //!
-//! The region is checked against the node's map. If it has been split since, a call with keys on both sides is refused by the
-//! shard, and one with a range goes on in the new region. Either way the client gets what it expects of the region it knows.
+//! The region is checked against the node's map. If it has been split since, the shard refuses a call with keys on both
+//! sides, and a call on a range continues in the new region. Either way the client gets what it expects from the region
+//! that it knows.
 
 use bytes::Bytes;
 use quorate_api::Done;
@@ -21,7 +22,7 @@ use crate::messages::kvrpcpb::{APIVersion, Context, KvPair};
 use crate::session::Session;
 use crate::status::misfit;
 
-/// A call with a longer answer waits for its turn, and is made again.
+/// A call with a longer answer waits for a permit, and is then repeated without the limit.
 const SHORT_BYTES_MAX: u32 = 256 << 10;
 /// How many regions an `EpochNotMatch` lists.
 const SUCCESSORS_MAX: u64 = 16;
@@ -31,7 +32,7 @@ pub(crate) struct Scope<'a> {
     space: KeySpace,
     context: Context,
     keys: KeyRange,
-    /// For the pages that are kept for the response.
+    /// The memory charges for the pages that are kept for the response.
     charges: Vec<Charge>,
     kept_bytes: usize,
 }
@@ -96,7 +97,8 @@ impl<'a> Scope<'a> {
         };
         match answer {
             OrderedAnswer::Refused(errors) => Err(match &errors[..] {
-                // An earlier attempt may have succeeded, and its record been collected.
+                // The outcome is unknown: an earlier attempt may have committed, and its record may have been
+                // garbage-collected.
                 [error @ OrderedError::TooOld { .. }] if is_commit => {
                     Status::unknown(error.to_string()).into()
                 }
@@ -165,7 +167,8 @@ impl<'a> Scope<'a> {
         Ok(keys.into_iter().zip(values).filter_map(pair).collect())
     }
 
-    /// Fills the limit, reaches the end of the scope, or fails. Clients take a short answer for the end of the region.
+    /// Scans until the limit or the end of the scope, or fails. It never stops early, because clients take a short
+    /// answer for the end of the region.
     pub(crate) async fn scan(
         &mut self,
         mut scan: Scan,
@@ -174,7 +177,7 @@ impl<'a> Scope<'a> {
         if scan.is_reverse {
             std::mem::swap(&mut scan.range.start, &mut scan.range.end);
         }
-        // Pages at one timestamp can be joined. A raw region is of one moment only within a page.
+        // MVCC pages at one timestamp can be joined. A raw scan is consistent only within one page.
         scan.bytes_max = match self.space {
             KeySpace::Raw => u32::MAX,
             KeySpace::Txn => SHORT_BYTES_MAX / 2,
@@ -292,7 +295,7 @@ fn check_region(map: &Map, space: KeySpace, context: &Context) -> Result<KeyRang
         located.region.epoch.version,
     );
     if known != version {
-        // Each split has put a region behind it.
+        // Each split since the client's version has added one region after this one.
         let count = version.saturating_sub(known).min(SUCCESSORS_MAX) + 1;
         let regions = map
             .regions_from(space, &located.borders.start)
@@ -313,7 +316,7 @@ fn takes_replica(context: &Context) -> bool {
     context.replica_read || context.stale_read
 }
 
-/// For a write that answers with values: the same, but refused if they are long.
+/// For a write that returns values: a copy that the shard refuses if those values are long.
 fn with_short_answer(write: &OrderedWrite) -> Option<OrderedWrite> {
     use OrderedWrite::{PessimisticLock as Lock, RawCompareAndSwap as Swap};
     let mut short = matches!(write, Swap { .. } | Lock(_)).then(|| write.clone())?;

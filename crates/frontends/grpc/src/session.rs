@@ -15,18 +15,18 @@ use crate::map::Map;
 use crate::status::{failure, misfit};
 use crate::timer::Ending;
 
-/// A result that is yet to come.
+/// A boxed future.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// The node, as one client sees it.
 pub trait Node: Send + Sync {
     /// Makes a typed call in the client's name. Dropping the future cancels it.
     fn call(&self, call: Call) -> Pending<'_, Outcome>;
-    /// Notes a call that has ended.
+    /// Records a finished call in the metrics.
     fn count(&self, method: &'static str, ending: Ending, took: Duration);
     /// The newest map.
     fn map(&self) -> Arc<Map>;
-    /// Whether clients should come here.
+    /// Whether clients should use this node.
     fn is_serving(&self) -> bool;
     /// Whether the client uses TLS.
     fn is_encrypted(&self) -> bool;
@@ -34,7 +34,7 @@ pub trait Node: Send + Sync {
 
 pub(crate) struct Session {
     pub(crate) node: Box<dyn Node>,
-    /// The key space whose address the client has dialled.
+    /// The key space of the port that the client connected to.
     pub(crate) space: KeySpace,
     pub(crate) budget: Arc<Budget>,
     is_admitted: AtomicBool,
@@ -50,7 +50,8 @@ impl Session {
         }
     }
 
-    /// Keeps strangers from sending messages. It grants nothing: each call is judged anew.
+    /// Checks the login once per connection, so that unauthenticated clients cannot send messages. It grants nothing:
+    /// each call is still authorized separately.
     pub(crate) async fn admit(&self) -> Result<(), Status> {
         if !self.is_admitted.load(Relaxed) {
             self.node.call(Call::Locate(None)).await.map_err(failure)?;

@@ -1,4 +1,4 @@
-//! The statuses for the errors of other layers.
+//! Converts the errors of other layers to gRPC statuses.
 
 use std::fmt::Display;
 
@@ -17,17 +17,17 @@ pub(crate) fn failure(Failed { fault, text, .. }: Failed) -> Status {
     }
 }
 
-/// For an answer of another kind than the request has.
+/// The status for an answer from the store that has the wrong type.
 pub(crate) fn misfit() -> Status {
     Status::internal("the store's answer does not fit the call")
 }
 
-/// For an error of HTTP/2. tonic would take `CANCELLED` for the end of a request, and run it.
+/// The status for an HTTP/2 error. Not `CANCELLED`, which tonic would take for the end of a request, and run it.
 pub(crate) fn broken(error: impl Display) -> Status {
     Status::aborted(error.to_string())
 }
 
-/// For an error of prost.
+/// The status for a message that cannot be decoded.
 pub(crate) fn malformed(error: impl Display) -> Status {
     Status::invalid_argument(error.to_string())
 }

@@ -1,4 +1,4 @@
-//! Tells the node how each call has ended, and how long it took.
+//! Measures the duration and result of each call, for the metrics.
 
 use std::time::Instant;
 
@@ -7,20 +7,20 @@ use crate::session::Session;
 /// How a call has ended.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Ending {
-    /// With its answer, which in a read may be a lock.
+    /// The call was answered. For a read, the answer may be a lock.
     Ok,
     /// The client is to retry, perhaps elsewhere.
     RegionError,
-    /// With a key error, or the like.
+    /// The response has a key error or a similar refusal.
     Refused,
-    /// With a status.
+    /// The call failed with a gRPC status.
     Failed,
-    /// The client has not waited.
+    /// The client cancelled the call.
     Cancelled,
 }
 
 impl Ending {
-    /// As the value of a label.
+    /// The value of the metric's `result` label.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

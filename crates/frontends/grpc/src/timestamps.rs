@@ -1,4 +1,4 @@
-//! The scheduler's stream of timestamps. Requests that have arrived together share one round to the controller.
+//! The timestamp oracle (PD's `Tso` stream). Requests that arrive together share one round trip to the controller.
 
 use std::pin::pin;
 
@@ -17,7 +17,7 @@ use crate::session::Session;
 use crate::timer::{Ending, Timer};
 
 const COUNT_MAX: u32 = TIMESTAMPS_MAX / 4;
-/// A round takes no more requests once it has so many timestamps.
+/// A round trip takes no more requests once it has this many timestamps.
 const ROUND_MAX: u32 = 1024;
 const PER_MILLISECOND: u64 = 1 << TIMESTAMP_COUNT_BITS;
 
@@ -68,8 +68,8 @@ fn count(map: &Map, request: Bytes) -> Result<u32, Status> {
     Ok(request.count)
 }
 
-/// Of `2 * count - 1` timestamps from `first` on, the first of `count` with the same physical part. Clients count back from the
-/// last one in the logical part alone.
+/// Given `2 * count - 1` timestamps starting at `first`, returns the start of `count` consecutive ones with the same
+/// physical part. Clients count back from the last timestamp in the logical part only.
 fn within_a_millisecond(first: u64, count: u32) -> u64 {
     first.max((first + u64::from(count) - 1) / PER_MILLISECOND * PER_MILLISECOND)
 }

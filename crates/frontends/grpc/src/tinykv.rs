@@ -85,7 +85,7 @@ pub(crate) async fn check_status(
     })
 }
 
-/// A region without a leader has an empty peer, and no stand-in.
+/// As in TiKV, but a region without a leader gets an empty peer instead of a stand-in.
 pub(crate) async fn scan_regions(
     session: &Session,
     request: pdpb::ScanRegionsRequest,

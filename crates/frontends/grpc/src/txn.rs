@@ -1,4 +1,4 @@
-//! TiKV's transactional calls.
+//! TiKV's transactional calls: MVCC reads and the steps of Percolator's two-phase commit.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The test takes the reactor's place, so nothing depends on time.
+//! Tests of typed calls. The test plays the part of the reactor, so nothing depends on timing.
 
 use std::pin::pin;
 use std::task::Context;

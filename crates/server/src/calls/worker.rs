@@ -1,4 +1,6 @@
-//! A worker's end of the calls: it judges their requests, and brings them their outcomes.
+//! The worker's side of typed calls: authenticates the caller, authorizes each request, and sends back the outcomes.
+//!
+//! [`Calls`] does not touch the store. It returns [`Step`]s, which the reactor carries out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +18,8 @@ use quorate_store::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode
 use super::{Call, Inlet, Proof};
 use crate::users::logins::Guess;
 
-/// No connection has the ids from here on. Those of calls have a worker in the low bits, and above it a number that wraps.
+/// Request ids from this one on belong to no client connection. The id of a call has the worker in its low bits, and a
+/// wrapping counter above them.
 pub(crate) const FIRST_ID: RequestId = RequestId(RequestId::DRIVER_MAX.0 - u32::MAX as u64);
 const OLD_NODES: &str = "NOTAPPLIED ordered keys are served once all nodes run a version that has them";
 const NEW_CLUSTER: &str =
@@ -24,17 +27,18 @@ const NEW_CLUSTER: &str =
 const WORKER_BITS: u32 = 8;
 const NUMBERS: u64 = 1 << (31 - WORKER_BITS);
 
-/// The worker that has the call with this id. `None` if it is no call's.
+/// The worker that owns the call with this id. `None` if the id does not belong to a call.
 pub(crate) fn worker_of(id: RequestId) -> Option<usize> {
     let offset = id.0.checked_sub(FIRST_ID.0)?;
     (offset >> WORKER_BITS < NUMBERS).then_some(offset as usize % (1 << WORKER_BITS))
 }
 
-/// Each call is in one of the five collections.
+/// The calls in progress on one worker. Each call is in exactly one of the five collections.
 pub(crate) struct Calls {
     queue: Receiver<Call>,
     is_woken: Arc<AtomicBool>,
-    /// They can go on, or wait for the users to be confirmed, for the cluster's version or for their caller to take an outcome.
+    /// Calls that can advance, or that wait for the users to be confirmed, for the cluster version, or for their caller
+    /// to take an outcome.
     waiting: Vec<Taken>,
     hashing: BTreeMap<RequestId, Taken>,
     in_store: BTreeMap<RequestId, (Taken, Expected)>,
@@ -43,19 +47,19 @@ pub(crate) struct Calls {
     last_number: u64,
 }
 
-/// What requests are judged and routed by.
+/// The node state that is needed to authorize and route requests.
 pub(crate) struct Scene<'a> {
     pub(crate) access: &'a Access,
     pub(crate) routes: &'a [ShardRoute],
     pub(crate) replicas: Option<u8>,
     pub(crate) knows_ordered_keys: bool,
-    /// Whether the store is new, and expects the newest version of the cluster in a moment.
+    /// Whether the store is new, and expects the cluster to switch to the newest version shortly.
     pub(crate) awaits_version: bool,
     pub(crate) timeout_ms: u32,
     pub(crate) wall_ms: u64,
 }
 
-/// What calls leave to the reactor.
+/// Work that the reactor must do for a call.
 pub(crate) enum Step {
     /// Hash a password that came from `host`, and call [`Calls::hashed`].
     Hash {
@@ -63,15 +67,15 @@ pub(crate) enum Step {
         host: String,
         guess: Guess,
     },
-    /// Note that the client at `peer` was refused.
+    /// Record in `ACL LOG` that the client at `peer` was refused.
     Refused { refusal: Refusal, peer: String },
     /// Ask the nodes, and call [`Calls::surveyed`].
     Survey { id: RequestId, subject: Subject },
-    /// Hand it to the store, and call [`Calls::complete`].
+    /// Hand the request to the store, and call [`Calls::complete`].
     Submit(Box<ClientRequest>),
-    /// The same for a read whose answer may have so many bytes, or else [`Calls::too_long`].
+    /// Like `Submit`, for a read whose answer is limited to this many bytes. If it is longer, call [`Calls::too_long`].
     ReadWithin(Box<ClientRequest>, u32),
-    /// Have the key space made.
+    /// Ask for the key space to be created.
     Want(KeySpace),
 }
 
@@ -100,7 +104,7 @@ impl Calls {
         )
     }
 
-    /// Takes new calls. Like the reading of sockets, it comes before that of the clock (L1, U1).
+    /// Receives new calls. Like reading the sockets, this must happen before the clock is read (L1, U1).
     pub(crate) fn receive(&mut self) {
         self.is_woken.swap(false, Ordering::AcqRel);
         while let Ok(call) = self.queue.try_recv() {
@@ -117,7 +121,7 @@ impl Calls {
         !self.waiting.is_empty()
     }
 
-    /// Begins the next request of each call that can go on. Forgets the calls that are over or cancelled.
+    /// Starts the next request of each call that can advance. Drops the calls that are finished or cancelled.
     pub(crate) fn advance(&mut self, scene: &Scene<'_>) -> Vec<Step> {
         let mut steps = Vec::new();
         for mut taken in std::mem::take(&mut self.waiting) {
@@ -125,7 +129,7 @@ impl Calls {
                 continue;
             };
             if taken.call.outcomes.is_closed() {
-                // A wrong password is noted also if the caller has not waited for the answer.
+                // A wrong password is recorded even if the caller did not wait for the answer.
                 if taken.hash.is_some() {
                     let _ = taken.examine(request, scene, &mut steps);
                 }
@@ -146,7 +150,8 @@ impl Calls {
             match taken.examine(request, scene, &mut steps) {
                 Ok(Verdict::Waits) => self.waiting.push(taken),
                 Ok(Verdict::NeedsHash(guess)) => {
-                    // In the form that a session gives it, so that a host has one limit for all front ends.
+                    // The same format as for RESP connections, so that a host has one login limit across all front
+                    // ends.
                     let address = taken.call.caller.address.to_string();
                     let host = address.rsplit_once(':').map_or("", |(host, _)| host).to_owned();
                     let id = self.next_id();
@@ -200,7 +205,7 @@ impl Calls {
                 return wanted.map(Step::Want);
             }
         };
-        // It may take effect although this node dies.
+        // Logged first, because the request may take effect even if this node dies.
         if let Some(audit) = &taken.audit {
             audit.log("begun");
         }
@@ -222,7 +227,7 @@ impl Calls {
         })
     }
 
-    /// Goes on with a login. `None`: the node will not hash its password.
+    /// Continues a login with the password's hash. `None` means that the node refused to hash it (too many logins).
     pub(crate) fn hashed(&mut self, id: RequestId, hash: Option<SlowHash>) {
         let Some(mut taken) = self.hashing.remove(&id) else {
             return;
@@ -253,7 +258,8 @@ impl Calls {
         }
     }
 
-    /// Ends a read that the store has deferred. The store drops it at its next tick, since no connection wants it.
+    /// Ends a read that the store has deferred because its answer is too long. The store drops the read at its next
+    /// tick, since no connection claims it.
     pub(crate) fn too_long(&mut self, id: RequestId) {
         if let Some((taken, _)) = self.in_store.remove(&id) {
             self.answer(taken, Ok(Done::TooLong));
@@ -264,7 +270,7 @@ impl Calls {
         if let Some(audit) = taken.audit.take() {
             audit.log(outcome.as_ref().err().map_or("ok", |failed| &failed.text));
         }
-        // There was room when the request began, so this fails only if the caller has gone.
+        // The channel had capacity when the request started, so this fails only if the caller has gone.
         if taken.call.outcomes.try_send(outcome).is_ok() && !taken.call.requests.is_empty() {
             self.waiting.push(taken);
         }
@@ -284,14 +290,14 @@ impl Calls {
     }
 }
 
-/// A call at its worker.
+/// A call that a worker has received.
 struct Taken {
     call: Call,
-    /// Of the caller's password.
+    /// The hash of the caller's password.
     hash: Option<SlowHash>,
-    /// Of the request that has begun.
+    /// The audit record of the request in progress.
     audit: Option<Audit>,
-    /// When it first waited for the cluster's version.
+    /// When the call began to wait for the cluster version.
     awaits_version_since_ms: Option<u64>,
 }
 
@@ -302,7 +308,8 @@ enum Verdict {
 }
 
 impl Taken {
-    /// No login is kept from one request to the next, so none outlives its password or a cluster that was open (U3).
+    /// Authenticates the caller and authorizes the request. No login is kept between requests, so none survives a
+    /// password change or the moment when an open cluster gets users (U3).
     fn examine(
         &self,
         request: &Request,
@@ -349,6 +356,7 @@ impl Taken {
     }
 }
 
-/// Client libraries parse an entry of `ACL LOG` like a line of CLIENT LIST, and fail without these.
+/// Placeholder fields for an `ACL LOG` entry. Client libraries parse the entry like a line of CLIENT LIST, and fail
+/// without them.
 const NO_CONNECTION: &str = "laddr= fd=-1 name= age=0 idle=0 flags=N db=0 sub=0 psub=0 ssub=0 multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 \
                              multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd=NULL user= redir=-1 resp=2";

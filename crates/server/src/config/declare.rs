@@ -1,5 +1,5 @@
-//! One declaration for a setting: its flag, its variable, its key in the file, its default, its range, and what `--help` and
-//! `docs/configuration.md` say of it.
+//! The macro that declares settings. One declaration yields the flag, the environment variable, the key in the file,
+//! the default, the range check, and the texts for `--help` and `docs/configuration.md`.
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -26,11 +26,11 @@ pub(super) const SHORT_HELP: [&str; 3] = ["Identity", "First start", "Addresses"
 ///
 /// `tick_ms` is `--tick-ms`, `QUORATE_TICK_MS`, `tick_ms` in the file and `config.tick_ms`, a `u32`.
 ///
-/// - `Milliseconds` is what a value is read into. Operators see the name of the type, so it says the unit.
-/// - The first paragraph is for `-h`, all of them are for `--help` and the page.
-/// - Default and range may use settings above. Words behind `=>` stand for a default that depends on the machine, or explain
-///   where a range begins.
-/// - Without `as`, the setting is a field of [`ConfigLayer`](super::ConfigLayer) alone, and `resolve.rs` makes something of it:
+/// - `Milliseconds` is the type that a value is parsed into. Operators see its name, so the name gives the unit.
+/// - `-h` shows the first paragraph; `--help` and the manual show all of them.
+/// - Default and range may refer to earlier settings. A text after `=>` describes a default that depends on the
+///   machine, or explains the lower bound of a range.
+/// - Without `as`, the setting is only a field of [`ConfigLayer`](super::ConfigLayer), and `resolve.rs` interprets it:
 ///   `store_id: Id = "what the data directory says", in "from 1";`
 macro_rules! settings {
     ($($heading:literal { $(
@@ -44,7 +44,8 @@ macro_rules! settings {
             )?
         ;
     )+ })+) => {
-        /// What one source says: flags and environment, or the file. What is absent is left to the layer below.
+        /// The settings from one source: flags and environment, or the file. An absent value falls through to the layer
+        /// below.
         #[derive(clap::Args, serde::Deserialize, Clone, Default, Debug)]
         #[serde(deny_unknown_fields)]
         pub struct ConfigLayer {
@@ -65,13 +66,13 @@ macro_rules! settings {
         }
 
         impl ConfigLayer {
-            /// This layer, and where it says nothing the one below.
+            /// Overlays this layer on `below`.
             #[must_use]
             pub fn over(self, below: Self) -> Self {
                 Self { $($($key: self.$key.or(below.$key),)+)+ }
             }
 
-            /// Whether this layer says something of a key.
+            /// Whether this layer sets the key.
             #[must_use]
             pub fn has(&self, key: &str) -> bool {
                 match key {
@@ -80,7 +81,7 @@ macro_rules! settings {
                 }
             }
 
-            /// Each key with what this layer says, else with its default if that is a value. Secrets are hidden.
+            /// Each key with its value in this layer, or else its default if it has one. Secrets are hidden.
             pub(super) fn values(&self) -> Vec<(&'static str, Option<String>)> {
                 let mut all = self.clone();
                 $($($(
@@ -91,7 +92,7 @@ macro_rules! settings {
             }
         }
 
-        /// The settings that stand for themselves, each in its range. `settings.rs` says what they mean.
+        /// The settings that are used as they are, each within its range. `settings.rs` documents them.
         #[derive(Clone, PartialEq, Debug)]
         #[allow(missing_docs, reason = "the declarations have the texts")]
         pub struct Settings {
@@ -99,7 +100,7 @@ macro_rules! settings {
         }
 
         impl Settings {
-            /// What the layer says, else the defaults.
+            /// Takes the layer's values, fills in the defaults and checks the ranges.
             pub(super) fn resolve(layer: &ConfigLayer) -> Result<Self, $crate::config::ConfigError> {
                 $($($(
                     let $key: $given = layer.$key.clone().unwrap_or_else(|| $default);
@@ -116,7 +117,7 @@ macro_rules! settings {
             }
         }
 
-        /// What operators are told of each setting, by its key.
+        /// The user documentation of each setting, by key.
         pub(super) static SETTINGS: std::sync::LazyLock<
             std::collections::BTreeMap<&str, $crate::config::declare::Setting>,
         > = std::sync::LazyLock::new(|| {
@@ -135,20 +136,20 @@ macro_rules! settings {
 }
 pub(super) use settings;
 
-/// What operators are told of a setting.
+/// The user documentation of a setting.
 pub(super) struct Setting {
     /// The environment variable.
     pub(super) variable: String,
-    /// What stands for a value in `--help`, such as `MILLISECONDS`.
+    /// The placeholder for the value in `--help`, such as `MILLISECONDS`.
     pub(super) value_name: String,
-    /// Markdown, as the other two.
+    /// In Markdown, like `range` and `paragraphs`.
     pub(super) default: Option<String>,
     pub(super) range: Option<String>,
     pub(super) paragraphs: Vec<String>,
 }
 
 impl Setting {
-    /// `given` is the name of a type, which may have a parameter; `text` are the lines of a comment.
+    /// `given` is the name of the value's type, which may have a parameter. `text` is the lines of the doc comment.
     pub(super) fn new(key: &str, given: &str, text: &[&str]) -> Self {
         let unit = given.split('<').next().unwrap_or_default();
         let paragraph = |lines: &[&str]| lines.iter().map(|line| line.trim()).collect::<Vec<_>>().join(" ");
@@ -195,12 +196,12 @@ impl Setting {
 fn without_markdown(text: &str) -> String {
     let mut parts = text.split("](");
     let mut plain = parts.next().unwrap_or_default().to_owned();
-    // Each other part begins with the target of a link.
+    // Every further part begins with the target of a link.
     plain.extend(parts.filter_map(|part| Some(part.split_once(')')?.1)));
     plain.replace(['[', '`'], "")
 }
 
-/// A default in Markdown, or the words for it if there are any.
+/// Formats a default in Markdown, or returns its description if there is one.
 pub(super) fn shown(default: &impl Display, words: &str) -> String {
     if words.is_empty() {
         format!("`{default}`")
@@ -209,7 +210,7 @@ pub(super) fn shown(default: &impl Display, words: &str) -> String {
     }
 }
 
-/// `5 to 1000`, or `6 (three heartbeats) to 1000` if there are words for where it begins.
+/// Formats a range as `5 to 1000`, or as `6 (three heartbeats) to 1000` if the lower bound has an explanation.
 pub(super) fn between<T: Display>(range: &RangeInclusive<T>, begin: &str) -> String {
     let (from, to) = (range.start(), range.end());
     if begin.is_empty() {
@@ -236,7 +237,7 @@ pub(super) fn check<T: PartialOrd + Display>(
     })
 }
 
-/// The form in which the node uses a value.
+/// Converts a parsed value to the type that the node uses.
 pub(super) fn held<Given, Held>(name: &'static str, value: Given) -> Result<Held, ConfigError>
 where
     Given: Clone + Display + TryInto<Held, Error: Display>,

@@ -10,7 +10,7 @@ use toml::Spanned;
 use super::settings::SETTINGS;
 use super::{ConfigError, ConfigLayer};
 
-/// A longer file is something else.
+/// A longer file cannot be a configuration file.
 const BYTES_MAX: u64 = 1 << 20;
 
 impl ConfigLayer {
@@ -36,7 +36,7 @@ impl ConfigLayer {
     }
 }
 
-/// The error has the offset of what is wrong.
+/// Parses the file. An error comes with the byte offset of the mistake.
 fn parse(bytes: &[u8]) -> Result<ConfigLayer, (usize, String)> {
     if bytes.len() as u64 > BYTES_MAX {
         return Err((

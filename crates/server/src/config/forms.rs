@@ -1,4 +1,4 @@
-//! The forms in which the file can give a value, and the one in which `serve --check` shows it.
+//! The TOML syntaxes that a setting's value may use, and how `serve --check` displays a value.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -39,7 +39,7 @@ impl<'de> Deserialize<'de> for Switch {
     }
 }
 
-/// Choices are read as flags are, in any case.
+/// Parses choices like flags: case-insensitively.
 macro_rules! choices {
     ($($name:ident),+) => {$(
         impl<'de> Deserialize<'de> for $name {
@@ -56,8 +56,8 @@ macro_rules! choices {
 
 choices!(LogFormat, LogSync, PipelineOrder, RedisMode);
 
-/// Reads what a flag separates by commas: the same text, a list of its parts, or a table if they are `NAME=VALUE`. Only
-/// `T` quotes the value, which may have a password.
+/// Parses a value that is comma-separated as a flag. The file may give the same string, an array of its parts, or a
+/// table if the parts are `NAME=VALUE`. The value may contain a password, so only `T`'s own errors quote it.
 fn list<'de, D: Deserializer<'de>, T: FromStr<Err: fmt::Display>>(deserializer: D) -> Result<T, D::Error> {
     let parts: Option<Vec<String>> = match Value::deserialize(deserializer)? {
         Value::String(text) => Some(vec![text]),
@@ -117,7 +117,7 @@ impl<'de> Deserialize<'de> for ByteSize {
     }
 }
 
-/// A value as a flag would give it, without secrets.
+/// Displays a value in flag syntax, without secrets.
 pub(super) trait Shown {
     fn shown(&self) -> String;
 }

@@ -1,4 +1,5 @@
-//! Finds settings that were given and have no effect. They are no errors, since one file may serve many nodes and starts.
+//! Finds settings that were given but have no effect. They only cause warnings, since one file may be used for many
+//! nodes and many starts.
 
 use super::ServerConfig;
 use crate::memory;
@@ -12,7 +13,7 @@ impl ServerConfig {
         self.given.contains(&key)
     }
 
-    /// A warning for each of them. The arguments say what the data directory holds.
+    /// Returns a warning for each ignored setting. The arguments say what the data directory contains.
     pub(crate) fn ignored(&self, has_store: bool, has_peers: bool) -> Vec<String> {
         let (joins, bootstraps) = (!self.join.is_empty(), self.bootstrap.is_some());
         let rules = [
@@ -54,7 +55,7 @@ impl ServerConfig {
             .collect()
     }
 
-    /// The same for `replicas`, once the controller has told the cluster's number.
+    /// The warning for `replicas`, which is known only once the controller has reported the cluster's number.
     pub(crate) fn ignored_replicas(&self, of_cluster: u8) -> Option<String> {
         (self.is_given("replicas") && self.replicas != u32::from(of_cluster)).then(|| {
             format!(

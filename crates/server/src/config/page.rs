@@ -1,4 +1,4 @@
-//! `docs/configuration.md` against the declarations.
+//! Tests that the tables in `docs/configuration.md` match the declared settings.
 
 use clap::{Arg, Args as _, Command};
 
@@ -29,7 +29,7 @@ fn row(arg: &Arg) -> String {
     format!("| {} |\n", cells.join(" | ")).replace("|  |", "| |")
 }
 
-/// The page with this table under this heading, instead of the one that is there.
+/// Replaces the table under this heading.
 fn with_table(page: &str, heading: &str, table: &str) -> String {
     let section = page.find(&format!("\n## {heading}\n"));
     let section = section.unwrap_or_else(|| panic!("docs/configuration.md has no heading `{heading}`"));

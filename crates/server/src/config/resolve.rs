@@ -1,4 +1,5 @@
-//! What several settings say together: who this store is, whom it begins with, and where others reach it.
+//! Validates and combines settings that depend on each other: the store's identity, how it bootstraps or joins, and its
+//! advertised addresses.
 
 use std::net::SocketAddr;
 
@@ -93,7 +94,7 @@ impl ServerConfig {
         })
     }
 
-    /// Refuses addresses that are good for a node alone only.
+    /// Fails if an advertised address was guessed, which is allowed only for a node without peers.
     pub(crate) fn check_told(&self) -> Result<(), ConfigError> {
         match self.guessed.first() {
             None => Ok(()),
@@ -102,7 +103,7 @@ impl ServerConfig {
     }
 }
 
-/// The group reaches the controller as a label.
+/// Adds the group to the labels, which is how the controller learns it.
 fn labels(given: Option<LabelList>, group: Option<u64>) -> Result<Labels, ConfigError> {
     let mut labels = given.map(|LabelList(labels)| labels).unwrap_or_default();
     let Some(group) = group else {
@@ -168,7 +169,7 @@ fn invalid(name: &'static str, value: impl ToString, rule: &str) -> ConfigError 
     }
 }
 
-/// Announcements separate their parts by spaces, and handshakes by commas.
+/// The name must not contain spaces or commas: they separate fields in Sentinel messages and in the peer handshake.
 fn check_sentinel_name(name: &str) -> Result<(), ConfigError> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.:".contains(c);
     if (1..=64).contains(&name.len()) && name.chars().all(is_plain) {
@@ -181,7 +182,7 @@ fn check_sentinel_name(name: &str) -> Result<(), ConfigError> {
     ))
 }
 
-/// Whether an empty directory becomes a cluster of one store: if the store neither forms one with others nor joins one.
+/// Whether an empty directory becomes a single-store cluster, because the store neither bootstraps nor joins.
 fn begins_alone(
     bootstrap: Option<&Bootstrap>,
     join: Option<&HostPorts>,
@@ -267,14 +268,14 @@ fn check_distinct_grpc(settings: &Settings, ports: &[GrpcPort]) -> Result<(), Co
     Ok(())
 }
 
-/// An address that others are told.
+/// An advertised address.
 struct Told {
     address: HostPort,
     is_guessed: bool,
 }
 
-/// What others are told must be an address that they can use: `0.0.0.0` is good for listening only. For a node alone, as in a
-/// container that somebody tries out, the machine's name will do until others come.
+/// Chooses the address to advertise. Others cannot connect to `0.0.0.0`, so that is an error. The exception is a node
+/// without peers, such as a container that somebody tries out: it advertises the machine's host name.
 fn advertised(
     name: &'static str,
     value: Option<HostPort>,
@@ -313,7 +314,7 @@ fn unreachable(name: &'static str, value: &str) -> ConfigError {
     }
 }
 
-/// The host name, if the system says one that can be part of an address.
+/// The machine's host name, if it is usable in an address.
 fn machine_name() -> Option<String> {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
     let address: HostPort = format!("{}:1", name.trim()).parse().ok()?;

@@ -1,4 +1,4 @@
-//! What the settings say of certificates and passwords.
+//! The settings for certificates and passwords.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -56,12 +56,12 @@ pub struct Security {
     pub(crate) files: NodeFiles,
     pub(crate) tls_listen: Option<SocketAddr>,
     pub(crate) password: Option<Secret>,
-    /// What the node shows when it joins.
+    /// The credentials with which the node joins a cluster.
     pub(crate) joining: Endpoint,
 }
 
 impl Security {
-    /// Reads the password's file. Also returns the nodes to join, without what their URLs say besides.
+    /// Reads the password file. Also returns the addresses to join, without the credentials and options of their URLs.
     pub(super) fn resolve(
         layer: &ConfigLayer,
         settings: &Settings,
@@ -153,7 +153,7 @@ impl Security {
             .map_err(unusable)
     }
 
-    /// Whether other nodes must show who they are.
+    /// Whether peers must authenticate.
     pub(crate) fn locks_peers(&self) -> bool {
         self.files.secret.is_some() || self.files.authority.is_some()
     }
@@ -174,7 +174,7 @@ fn password(layer: &ConfigLayer) -> Result<Option<Secret>, ConfigError> {
         (None, None) => return Ok(None),
     };
     let password = password.map_err(ConfigError::Unusable)?;
-    // An empty one is mostly a variable that was not set, and the node would be open.
+    // An empty password usually comes from an unset variable, and would leave the node open.
     if !(1..=quorate_resp::wire::STRANGER_BYTES_MAX).contains(&password.0.len()) {
         return Err(ConfigError::Unusable(
             "requirepass must have 1 to 16384 bytes".to_owned(),

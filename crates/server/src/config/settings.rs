@@ -1,5 +1,5 @@
-//! All settings of a node. [`settings!`] tells how they are declared, and a test how to renew their tables in
-//! `docs/configuration.md`.
+//! All settings of a node. See [`settings!`] for the syntax. The doc comments are help texts, and the test in `page.rs`
+//! copies them into `docs/configuration.md`.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use super::values::{
 };
 use crate::memory;
 
-// Names that operators see.
+// These type names appear in the help and the manual.
 type Address = HostPort;
 type Addresses = Nodes;
 type Choice<T> = T;
@@ -31,7 +31,7 @@ type Size = ByteSize;
 type Text = String;
 type Ticks = u32;
 
-/// The other cores are for the logs, the engine's merges, scripts, and the kernel's work on the network.
+/// Leaves most cores to the log threads, the engine's compactions, scripts, and the kernel's networking.
 fn default_workers() -> u32 {
     std::thread::available_parallelism().map_or(1, |cores| (cores.get() / 4).clamp(1, 8) as u32)
 }
@@ -135,11 +135,12 @@ settings! {
     "gRPC" {
         /// Address for the raw clients of TiKV and TinyKV; see [grpc.md](grpc.md).
         grpc_raw: Address;
-        /// Address for their transactional clients.
+        /// Address for the transactional clients of TiKV and TinyKV.
         grpc_txn: Address;
-        /// Address that raw clients are told. If `--grpc-raw` is `0.0.0.0`, the default has the host of `--advertise-listen`.
+        /// Address that is reported to raw clients. If `--grpc-raw` is `0.0.0.0`, the default has the host of
+        /// `--advertise-listen`.
         advertise_grpc_raw: Address = "`--grpc-raw`";
-        /// The same for transactional clients.
+        /// Address that is reported to transactional clients, with a default like that of `--advertise-grpc-raw`.
         advertise_grpc_txn: Address = "`--grpc-txn`";
     }
 
@@ -148,7 +149,7 @@ settings! {
         ///
         /// The node gives it to the whole cluster, once for each new value: see [security.md](security.md#users).
         requirepass_file: File;
-        /// That password itself. Prefer the file: the flag can be seen in the process list for a moment.
+        /// Password of the default user. Prefer the file: the flag can be seen in the process list for a moment.
         #[arg(hide_env_values = true, allow_hyphen_values = true)]
         requirepass: Secret;
         /// Give the default user that password and all permissions, whatever it has now. For one start, if nobody can log in.

@@ -1,4 +1,4 @@
-//! The settings that the store works by.
+//! Converts the node's settings to the store's options.
 
 use quorate_store::StoreOptions;
 use quorate_store::rsm::Policy;
@@ -17,7 +17,7 @@ impl Settings {
             clock_drift_max: self.clock_drift_max,
             log_retention_bytes: self.log_retention_bytes_per_shard,
             log_retention_store_bytes: self.log_retention_bytes,
-            // With fewer flushes more writes replace each other in memory, but a crash leaves more to replay.
+            // Rarer flushes let more writes overwrite each other in memory, but leave more to replay after a crash.
             durable_every_bytes: (self.log_retention_bytes.min(1 << 30) / 8 / self.workers as u64)
                 .max(usual.durable_every_bytes),
             answers_bytes_max: (self.clients_bytes_max / self.workers as u64).max(usual.answers_bytes_max),
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
     use crate::config::ConfigLayer;
 
-    /// So the simulator, which knows no settings, runs what nodes run.
+    /// The simulator uses the store's defaults, so they must match what nodes run with.
     #[test]
     fn the_defaults_are_those_of_the_store() {
         let settings = Settings::resolve(&ConfigLayer::default()).unwrap();

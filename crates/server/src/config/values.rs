@@ -1,4 +1,4 @@
-//! The small types that configuration values are read into, from text and from TOML alike.
+//! The types that setting values are parsed into, from flags and from TOML.
 
 use std::fmt;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -67,7 +67,7 @@ impl From<Switch> for bool {
     }
 }
 
-/// Choices are shown as they are given.
+/// Displays each choice under the name that selects it.
 macro_rules! display_by_name {
     ($($choice:ident),+) => {$(
         impl fmt::Display for $choice {
@@ -92,7 +92,7 @@ pub struct HostPort {
 }
 
 impl HostPort {
-    /// For this machine alone.
+    /// A loopback address.
     pub(super) fn local(port: u16) -> Self {
         Self {
             host: "127.0.0.1".to_owned(),
@@ -101,8 +101,8 @@ impl HostPort {
     }
 }
 
-/// The first address that the name stands for now. This waits for the system's resolver without a limit, so it is only for
-/// the addresses on which the node itself listens: it cannot start without them.
+/// Resolves the name to its first address. This blocks on the system's resolver without a timeout, so it is only for
+/// the node's own listening addresses, without which it cannot start anyway.
 impl TryFrom<HostPort> for SocketAddr {
     type Error = String;
 
@@ -141,7 +141,7 @@ impl FromStr for HostPort {
         let (host, port) = text.rsplit_once(':').ok_or_else(shape)?;
         let bare = match host.strip_prefix('[') {
             Some(rest) => rest.strip_suffix(']').ok_or_else(shape)?,
-            // An IPv6 address without brackets: where it ends and the port begins is a guess.
+            // An IPv6 address without brackets is ambiguous: the port cannot be told apart.
             None if host.contains(':') => return Err(shape()),
             None => host,
         };
@@ -230,7 +230,7 @@ impl FromStr for ByteSize {
     }
 }
 
-/// A member of the first cluster: the store's id and where its peers reach it.
+/// An initial member of a cluster: the store's id and its peer address.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Member {
     /// Counted from 1.
@@ -280,7 +280,7 @@ impl FromStr for HostPorts {
     }
 }
 
-/// `name=value,name=value`, as [`are_labels`] wants them.
+/// `name=value,name=value`, validated by [`are_labels`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LabelList(pub Labels);
 

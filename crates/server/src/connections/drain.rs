@@ -1,18 +1,19 @@
-//! How connections end when the node stops: without a message, at a moment when no reply is outstanding.
+//! Connection draining: when the node stops, each connection is closed at a moment when no reply is outstanding.
 //!
-//! A client takes anything that it receives for the reply to its next command, so the node cannot announce that it
-//! stops. But a closed connection makes the client go elsewhere, and most clients check for that before they use a
-//! connection again. So each connection is closed right behind the reply to its last command.
+//! The node cannot announce that it stops, because a client would take the message for the reply to its next command.
+//! But a closed connection makes the client go elsewhere, and most clients check for that before they reuse a
+//! connection. So each connection is closed silently, right after the reply to its last command.
 
 use super::{Connection, Connections};
 
 impl Connections {
-    /// From now on, a connection is closed as soon as no command is under way on it.
+    /// From now on, closes each connection as soon as it has no command in progress.
     pub(crate) fn drain(&mut self) {
         self.draining = true;
         for at in 0..self.places.len() {
             if let Some(connection) = self.get(at) {
-                // A blocked client would never have such a moment. It has taken nothing, and waits again on another node.
+                // A blocked client would never become idle. It has consumed nothing, and can block again on another
+                // node.
                 connection.session.hang_up();
                 self.queue(at);
                 self.touch(at);
@@ -20,7 +21,7 @@ impl Connections {
         }
     }
 
-    /// Ends the connections that are open now, blocked ones too, behind the replies to what is under way.
+    /// Closes the connections that are open now, including blocked ones, once their commands in progress are answered.
     pub(crate) fn dismiss(&mut self) {
         self.stop_reading();
         for at in 0..self.places.len() {
@@ -30,7 +31,7 @@ impl Connections {
         }
     }
 
-    /// Reads no further commands, for the connections that always have one under way. Commands that were read are still
+    /// Stops reading commands, for connections that never become idle. Commands that were already read are still
     /// answered.
     pub(crate) fn stop_reading(&mut self) {
         for at in 0..self.places.len() {

@@ -1,33 +1,35 @@
-//! Connections that cannot go on until their client reads.
+//! Backpressure and memory limits for clients that do not read their replies.
 //!
-//! A client whose socket is full may be about to read, or it may first send all that it has to send. At first only a
-//! little of its input is read ahead. If it has read nothing for a tick, up to `pipeline_bytes_max` are read ahead,
-//! because otherwise it could wait for ever. All connections together hold at most `clients_bytes_max`. From three
-//! quarters of that on, almost nothing more is read ahead, and above it, the connection that holds the most is closed.
-//! A client that reads nothing for ten seconds after it has reached its limit is closed, too.
+//! A client whose socket is full may be about to read, or it may want to send its whole pipeline first. At first only a
+//! little of its input is read ahead (buffered without being run). If it has read nothing for a tick, up to
+//! `pipeline_bytes_max` is read ahead, because otherwise client and server could wait for each other for ever. A client
+//! that reads nothing for ten seconds at its limit is closed.
+//!
+//! All connections together use at most `clients_bytes_max`. From three quarters of that on, almost nothing more is
+//! read ahead. Above it, the connection that uses the most is closed.
 
 use mio::Registry;
 
 use super::Connections;
 
-/// How much is read ahead of a client at first.
+/// The initial read-ahead limit of a client.
 const AHEAD_BYTES: usize = 16 << 20;
-/// How much is read ahead of any client, however much the others hold.
+/// The read-ahead that every client gets, however much memory the others use.
 const AHEAD_BYTES_MIN: usize = 64 << 10;
 /// How long a client may read nothing after it has reached its limit.
 const STUCK_US: u64 = 10_000_000;
 /// How long a client has to read the last reply, after the server has ended the session.
 const LINGER_US: u64 = 5_000_000;
-/// Meanwhile its input is read and discarded, up to this limit. If the connection were closed with unread input, it
-/// would be reset, and the client could lose the last reply.
+/// While a connection lingers, its input is read and discarded, up to this limit. Closing with unread input would reset
+/// the connection, and the client could lose the last reply.
 const DISCARDED_BYTES_MAX: usize = 512 << 20;
 
-/// What the ticks need to know of a connection.
+/// The state of a connection that waits for its client to read.
 #[derive(Debug, Default)]
 pub(super) struct Stall {
     /// In the list of connections that every tick checks.
     listed: bool,
-    /// Since when, according to the first tick.
+    /// The time of the first tick that saw the connection waiting.
     since_us: Option<u64>,
     /// The client has read nothing between two ticks.
     stuck: bool,
@@ -38,7 +40,7 @@ pub(super) struct Stall {
 }
 
 impl Stall {
-    /// The client has read something.
+    /// Resets the timer, because the client has read something.
     pub(super) fn clear(&mut self) {
         self.since_us = None;
         self.stuck = false;
@@ -67,7 +69,7 @@ impl super::Connection {
 }
 
 impl Connections {
-    /// How many bytes a connection may hold so that more of its input is read ahead.
+    /// The memory limit up to which a connection's input is read ahead.
     pub(super) fn ahead_max(&self, at: usize) -> usize {
         let Some(connection) = self.places.get(at).and_then(Option::as_deref) else {
             return 0;
@@ -134,8 +136,8 @@ impl Connections {
         }
     }
 
-    /// Closes the connections that hold the most, as long as all together hold too much. That is left to the workers
-    /// that have more than their share.
+    /// Closes the connections that use the most memory until the node is within its limit. Only workers above their
+    /// share do so.
     pub(super) fn close_largest(&mut self, registry: &Registry) {
         while self.held + self.held_by_others > self.held_max && self.held > self.held_max / self.worker.count
         {

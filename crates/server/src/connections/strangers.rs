@@ -1,12 +1,13 @@
-//! Connections that have not finished their handshake or not logged in. Anybody can make them, so they must not keep
-//! others out or hold up the reactor.
+//! Limits for unauthenticated connections: those that have not finished the TLS handshake or have not logged in.
+//!
+//! Anybody can open such connections, so they must neither keep other clients out nor delay the reactor.
 
 use mio::Registry;
 use quorate_resp::client::Access;
 
 use super::{Connection, Connections};
 
-/// Reads in one turn that may work on a handshake, each of which takes up to a millisecond.
+/// The most reads per turn that may work on a TLS handshake. Each takes up to a millisecond.
 pub(super) const HANDSHAKES_PER_TURN: usize = 16;
 const HANDSHAKE_US_MAX: u64 = 10_000_000;
 
@@ -17,7 +18,7 @@ impl Connection {
 }
 
 impl Connections {
-    /// Closes the oldest stranger, to make room. Returns whether there was one.
+    /// Closes the oldest unauthenticated connection, to free capacity for a new one. Returns whether there was one.
     pub(crate) fn close_a_stranger(&mut self, registry: &Registry) -> bool {
         while let Some((_, (at, _))) = self.newcomers.pop_first() {
             if self
@@ -31,7 +32,7 @@ impl Connections {
         false
     }
 
-    /// Forgets the newcomers that are no strangers any more, and closes those whose handshake takes too long.
+    /// Stops tracking the connections that have authenticated, and closes those whose handshake has timed out.
     pub(super) fn look_at_newcomers(&mut self, now_us: u64, registry: &Registry) {
         let mut late = Vec::new();
         self.newcomers.retain(|_, (at, since_us)| {
@@ -59,7 +60,7 @@ impl Connections {
         }
     }
 
-    /// Lets all sessions follow the users, and go on if they have waited for them.
+    /// Tells all sessions that the users have changed, and resumes the sessions that were waiting for that.
     pub(crate) fn users_changed(&mut self, access: &Access) {
         for at in 0..self.places.len() {
             if self

@@ -1,3 +1,5 @@
+//! Tests of client connections on real loopback sockets.
+
 use std::net::{SocketAddr, TcpStream as Client};
 use std::time::Instant;
 

@@ -1,3 +1,5 @@
+//! Tests of the data directory: identity, locking, interrupted formatting and format versions.
+
 use tempfile::TempDir;
 
 use super::*;
@@ -89,7 +91,7 @@ fn p4_an_interrupted_formatting_begins_again_whatever_it_left() {
     let dir = tempfile::tempdir().unwrap();
     let data = open(&dir);
     data.begin_format().unwrap();
-    // After a crash behind any of these steps, the next start finds no identity and deletes what is there.
+    // After a crash following any of these steps, the next start finds no identity and deletes what is there.
     for name in ["log", "engine", "engine.new"] {
         fs::create_dir(dir.path().join(name)).unwrap();
         fs::write(dir.path().join(name).join("half"), "x").unwrap();

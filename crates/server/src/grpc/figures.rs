@@ -1,4 +1,4 @@
-//! What the gRPC threads count, for the metrics.
+//! The metrics that the gRPC threads collect.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -18,7 +18,7 @@ pub(crate) struct Figures {
 }
 
 impl Figures {
-    /// Of calls, by their method and how they ended.
+    /// The durations of calls, by method and result.
     pub(crate) fn durations(&self) -> MutexGuard<'_, Durations> {
         self.durations.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,4 +1,4 @@
-//! Keeps the map of the gRPC threads up to date, on the first worker.
+//! Publishes the current regions and store addresses to the gRPC threads. Runs on the first worker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::config::ServerConfig;
 pub(crate) struct MapKeeper {
     newest: watch::Sender<Arc<Map>>,
     stores: BTreeMap<StoreId, Reach>,
-    /// Of the routes in the newest map. `None` if the stores have changed since.
+    /// The version of the routes in the newest map. `None` if the stores have changed since.
     routes_version: Option<u64>,
 }
 
@@ -40,13 +40,13 @@ impl MapKeeper {
         self.routes_version = None;
     }
 
-    /// Its addresses stay: clients may still reach it.
+    /// Marks the peer as down. Its addresses are kept, because clients may still reach it.
     pub(crate) fn peer_down(&mut self, store: StoreId) {
         self.stores.entry(store).and_modify(|reach| reach.is_up = false);
         self.routes_version = None;
     }
 
-    /// Called every turn.
+    /// Publishes a new map if routes or stores have changed. Called every turn.
     pub(crate) fn update(&mut self, store: &Store) {
         let version = store.routes_version();
         if self.routes_version.replace(version) != Some(version) {

@@ -10,7 +10,7 @@ use quorate_proto::{ShardLookup, Subject};
 
 use super::node::{ApiError, Node, response_to};
 
-/// The request with an argument that may not have been readable.
+/// Builds a request from a parsed argument, or a [`Request::Malformed`] if parsing failed.
 fn with<T>(request: fn(Option<T>) -> Request, argument: Result<T, Invalid>) -> Request {
     match argument {
         Ok(argument) => request(Some(argument)),
@@ -30,7 +30,8 @@ pub(super) async fn slow_commands(Extension(node): Extension<Node>) -> Result<Re
     node.answer(Request::Survey(Subject::SlowCommands)).await
 }
 
-/// A `POST` also reserves the stop. A no has the status 503, so that `curl -f` fails.
+/// Whether this node may stop. A `POST` also reserves the stop. A negative answer has status 503, so that `curl -f`
+/// fails.
 pub(super) async fn may_stop(
     Extension(node): Extension<Node>,
     method: Method,

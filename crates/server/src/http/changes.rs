@@ -1,4 +1,4 @@
-//! `POST /v1/…`: changes of the cluster.
+//! `POST /v1/…`: requests that change the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,11 +37,12 @@ pub(super) const CHANGES: [(&str, &str); 12] = [
     ("recover", r#"{"lost": [4, 5], "tokens": ["…"]}"#),
 ];
 
-/// How often, and at which distance, this node's routes are searched for the shard that a split has made.
+/// How often, and at what interval, this node's routes are polled for the shard that a split has created.
 const LOOKS: usize = 40;
 const LOOK: Duration = Duration::from_millis(50);
 
-/// A web page can make a browser send requests to another site, but none with JSON.
+/// Requires a JSON content type, against cross-site request forgery: a web page cannot make a browser send JSON to
+/// another site.
 pub(super) fn check_json(headers: &HeaderMap) -> Result<(), ApiError> {
     let kind = headers
         .get(header::CONTENT_TYPE)
@@ -90,7 +91,7 @@ pub(super) async fn change(
             if is_dry_run {
                 return node.answer(Request::Losses(stores(lost))).await;
             }
-            // Data is given up only by somebody who has seen which.
+            // The tokens prove that the operator has seen which data will be lost.
             let tokens = tokens.ok_or_else(|| {
                 ApiError::request(
                     "`tokens` is missing: ask with ?dry_run=true first, and give the token of each shard that is to go on",
@@ -120,7 +121,8 @@ fn end_of(shared: &Shared, shard: u64) -> Option<Address> {
     Some(route.span.end().clone())
 }
 
-/// The shard behind `shard`, once that ends sooner than `before`. `None` if this node has not heard of it in time.
+/// Waits until `shard` ends before `before`, and returns the new shard that follows it. `None` if this node does not
+/// learn of the split in time.
 async fn split_off(shared: &Shared, shard: u64, before: Option<Address>) -> Option<u64> {
     for _ in 0..LOOKS {
         if let Some(end) = end_of(shared, shard).filter(|end| Some(end) < before.as_ref())
@@ -150,10 +152,10 @@ async fn place(node: &Node, command: PlacementCommand, is_dry_run: bool) -> Resu
     }
 }
 
-/// What a body asks for.
+/// The change that a request body asks for.
 enum Change {
     Placement(PlacementCommand),
-    /// One that has no dry run and nothing to tell.
+    /// A change that has no dry run and returns no data.
     Plain(Request),
     Split(Split),
     Recover(Recover),

@@ -1,4 +1,4 @@
-//! Connections of the HTTP port: how many there are, TLS, and who may ask for what.
+//! Accepts HTTP connections: the connection limit, TLS, and authentication of each request.
 
 use std::collections::VecDeque;
 use std::io;
@@ -28,11 +28,11 @@ use crate::status::Shared;
 use crate::users::logins::Guess;
 
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
-/// The time and the bytes for a request's head. The time includes the pause before it.
+/// The timeout and size limit for a request's headers. The timeout includes the idle time before the request.
 const HEAD_MAX: Duration = Duration::from_secs(120);
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
-/// How the port is secured, and the way to the workers.
+/// What all HTTP connections share: the security settings, and the dispatcher for typed calls.
 pub(crate) struct Door {
     pub(crate) certificates: Arc<Certificates>,
     pub(crate) serves_plain: bool,
@@ -40,18 +40,17 @@ pub(crate) struct Door {
     pub(crate) line: Arc<Line>,
 }
 
-/// What is known of a connection.
 #[derive(Clone)]
 struct Visitor {
     address: SocketAddr,
     door: Arc<Door>,
     shared: Arc<Shared>,
-    /// It is plain, and the node serves only TLS.
+    /// The connection is unencrypted, although the node requires TLS.
     lacks_tls: bool,
 }
 
-/// Serves `most` connections at a time, since clients and the log need file descriptors too. A further one takes the place of
-/// the oldest, so that idle ones keep nobody out.
+/// Serves at most `most` connections at a time, since clients and the log need file descriptors too. A further
+/// connection evicts the oldest, so idle connections keep nobody out.
 pub(super) async fn serve(
     mut listener: TcpListener,
     most: usize,
@@ -107,7 +106,8 @@ async fn answer(
         .map_err(io::Error::other)
 }
 
-/// Requests below `/v1` are judged as the calls that they become. Other pages need the right to INFO.
+/// Access control middleware. Requests under `/v1` are authorized by the worker, as typed calls. Health checks are open
+/// to all, and other pages need permission to run INFO.
 async fn guard(
     State(visitor): State<Visitor>,
     mut request: Request,
@@ -144,7 +144,8 @@ async fn guard(
     let node = Node::new(Arc::clone(&door.line), Caller { address, login });
     if needs_right {
         match node.ask(api::Request::Observe).await {
-            // A node that is cut off knows no users. The page holds no data, and can tell a person what is wrong.
+            // A partitioned node cannot confirm its users. The page contains no data and can explain the problem, so it
+            // is served.
             Err(error) if path == "/" && error.status.is_server_error() => {}
             asked => drop(asked?),
         }
@@ -153,7 +154,7 @@ async fn guard(
     Ok(next.run(request).await)
 }
 
-/// What `Authorization: Basic` says.
+/// The credentials in an `Authorization: Basic` header.
 fn login(headers: &HeaderMap) -> Option<Guess> {
     let (scheme, encoded) = headers
         .get(header::AUTHORIZATION)?

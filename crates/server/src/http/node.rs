@@ -13,16 +13,16 @@ use serde_json::{Map, Value, json};
 use crate::calls::{Caller, Inlet, Line};
 use crate::explain::{Listed, explain};
 
-/// The most calls under way. More must wait.
+/// The most typed calls in progress. Further calls wait.
 const UNDER_WAY_MAX: usize = 8;
 
-/// The endpoint's line to workers that answer within `request_timeout_ms`.
+/// Creates the endpoint's dispatcher. It waits a second longer than the workers' request timeout.
 pub(crate) fn line(workers: Vec<Inlet>, request_timeout_ms: u32) -> Arc<Line> {
     let patience = Duration::from_millis(u64::from(request_timeout_ms) + 1000);
     Arc::new(Line::new(workers, UNDER_WAY_MAX, patience))
 }
 
-/// The node as one HTTP request sees it.
+/// Makes typed calls with the credentials of one HTTP request.
 #[derive(Clone)]
 pub(super) struct Node {
     line: Arc<Line>,
@@ -38,12 +38,12 @@ impl Node {
         Ok(self.line.call(self.caller.clone(), request).await?)
     }
 
-    /// The response to a request.
+    /// Makes a call, and converts its result to a JSON response.
     pub(super) async fn answer(&self, request: Request) -> Result<Response, ApiError> {
         Ok(response_to(self.ask(request).await?))
     }
 
-    /// What does not fit the cluster in a change that was refused, if the caller can list the groups and stores.
+    /// Explains a refused placement change, provided the caller may list the groups and stores.
     pub(super) async fn reasons(&self, command: &PlacementCommand) -> Option<Vec<String>> {
         let requests = vec![Request::Config(-1), Request::Stores(None)];
         let mut outcomes = self.line.stream(self.caller.clone(), requests).await.ok()?;
@@ -102,7 +102,7 @@ impl ApiError {
         Self::new(StatusCode::BAD_REQUEST, why)
     }
 
-    /// The error of a lookup. If the node refuses a lookup for good, the request was wrong.
+    /// Adapts the error of a lookup: if the node refuses a lookup permanently, the request was malformed.
     pub(super) fn lookup(mut self) -> Self {
         if self.status == StatusCode::CONFLICT {
             self.status = StatusCode::BAD_REQUEST;
@@ -138,7 +138,7 @@ impl IntoResponse for ApiError {
 }
 
 pub(super) fn json_response(value: &impl Serialize) -> Response {
-    // Only maps whose keys are no texts can fail.
+    // Serialization fails only for maps whose keys are not strings.
     let text = serde_json::to_string_pretty(value).unwrap_or_default();
     ([(header::CONTENT_TYPE, "application/json")], text + "\n").into_response()
 }

@@ -1,4 +1,5 @@
-//! The page at `/`: one file, put together from those in `page/`. It holds no data; its script asks `/overview` and `/v1`.
+//! The status page at `/`, assembled into one document from the files in `page/`. It contains no data; its script
+//! fetches `/overview` and `/v1`.
 
 use std::sync::LazyLock;
 
@@ -23,9 +24,10 @@ static PAGE: LazyLock<String> = LazyLock::new(|| {
         )
 });
 
-/// Allows this very script and style, and requests to this node. With trusted types no text can become markup.
+/// The Content Security Policy. It allows only this script and style, and requests to this node. Trusted types prevent
+/// text from becoming markup.
 static POLICY: LazyLock<String> = LazyLock::new(|| {
-    // Browsers hash the text after they have made all line ends alike.
+    // Browsers normalize line endings before they hash the text.
     let hash = |text: &str| {
         data_encoding::BASE64.encode(digest(&SHA256, text.replace('\r', "").as_bytes()).as_ref())
     };

@@ -1,4 +1,5 @@
-//! What the node says of itself. None of it asks the reactor or another node.
+//! Health checks, `/status`, `/overview` and `/metrics`. They read the last published status, and never wait for a
+//! reactor or another node.
 
 use quorate_proto::OnDemand;
 use std::sync::Arc;
@@ -45,7 +46,7 @@ pub(super) async fn metrics(State(shared): State<Arc<Shared>>) -> Response {
         .into_response()
 }
 
-/// `/status`, with what a person looks for first at the top.
+/// The body of `/status`, with the most important fields first.
 #[derive(Serialize)]
 struct Status<'a> {
     version: &'static str,
@@ -78,8 +79,8 @@ pub(super) async fn status(State(shared): State<Arc<Shared>>) -> Response {
     json_response(&Status::of(&shared, shared.status().as_deref()))
 }
 
-/// What the page asks for every two seconds: `/status` without the rows of replicas, and with history and
-/// routes. Those are lists without names, because there may be a thousand.
+/// What the status page fetches every two seconds: `/status` without the replicas, plus history and routes. These two
+/// are arrays without field names, because there may be a thousand entries.
 pub(super) async fn overview(State(shared): State<Arc<Shared>>) -> Response {
     let periods = shared.history().periods.clone();
     let history = periods.iter().map(|(at, of)| {

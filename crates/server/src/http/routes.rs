@@ -1,4 +1,4 @@
-//! Which requests there are, and what the others are told.
+//! The table of HTTP routes, and the error responses for unknown paths and methods.
 
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ use super::node::{ApiError, json_response};
 use super::{api, page, reports};
 use crate::status::Shared;
 
-/// The most bytes of a request's body.
+/// The size limit of a request body.
 const BODY_BYTES_MAX: usize = 64 << 10;
 
-/// Path, what it answers, and the handler.
+/// The `GET` routes: path, description and handler.
 fn lookups() -> [(&'static str, &'static str, MethodRouter<Arc<Shared>>); 17] {
     [
         ("/", "a page for people", get(page::page)),

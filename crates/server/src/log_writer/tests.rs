@@ -1,3 +1,5 @@
+//! Tests of the log writer on a real disk: ordering, inline and threaded writes, and failures.
+
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -230,7 +232,7 @@ fn writes_of_other_shards_overtake_a_large_one_and_those_of_its_own_wait() {
     );
     assert_eq!(done.unwrap(), [up_to(1), ahead(3, 3)]);
     assert_eq!(queue.step(&shared).unwrap(), []);
-    // One of the same shard, one of another, a large one, and one behind that.
+    // A batch of the same shard, one of another shard, a large one, and one after that.
     let waits = vec![
         batch_of(4, 1, 2, 10),
         batch_of(5, 2, 2, 10),

@@ -1,4 +1,4 @@
-//! Carries out what typed calls need of the store and of the users.
+//! Carries out the steps of typed calls (HTTP and gRPC requests) that need the store or the users.
 
 use quorate_proto::{ClientsQuery, Feature};
 use quorate_store::Input;
@@ -8,7 +8,7 @@ use crate::calls::{Scene, Step};
 use crate::run::RunError;
 
 impl Reactor {
-    /// Comes after [`Reactor::follow_users`] (U1).
+    /// Advances the waiting calls. Must run after [`Reactor::follow_users`], so that permissions are current (U1).
     pub(super) fn run_calls(&mut self) -> Result<(), RunError> {
         if !self.calls.has_waiting() {
             return Ok(());

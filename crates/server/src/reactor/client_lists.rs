@@ -1,5 +1,8 @@
-//! Questions about the clients of all nodes: CLIENT LIST, KILL and UNBLOCK, MONITOR, and surveys. The first worker asks the
-//! nodes, and on each a question passes from worker to worker.
+//! Scatter-gather over all nodes, for CLIENT LIST, KILL and UNBLOCK, MONITOR, and surveys (hot keys, slow commands,
+//! whether a node may stop).
+//!
+//! The first worker sends a numbered question to each node and collects the answers until a deadline. Within a node,
+//! the question passes from worker to worker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,16 +19,16 @@ use crate::run::RunError;
 
 const IDS_PER_STORE: u64 = 1_000_000_000_000;
 
-/// The most bytes of the lines of one node, and of all lines that wait for other nodes.
+/// The size limit for one node's client list, and for all partial results that wait for other nodes.
 const BYTES_MAX: usize = 32 << 20;
-/// The most questions of a node's clients that are under way.
+/// The most questions that a node has in progress.
 const OPEN_MAX: usize = 64;
-/// For how long a node that has reserved its stop counts as stopped, unless its process ends before.
+/// How long a node that has reserved its stop counts as stopped, unless its process ends earlier.
 const RESERVATION_US: u64 = 30_000_000;
 
 const RESERVE_STOP: ClientsQuery = ClientsQuery::Survey(Subject::Stop { reserves: true });
 
-/// The questions of this node's clients, by number.
+/// The questions that this node has in progress, by number.
 #[derive(Default)]
 pub(super) struct ClientLists {
     open: BTreeMap<u64, Question>,
@@ -35,8 +38,8 @@ pub(super) struct ClientLists {
 }
 
 impl ClientLists {
-    /// Whether other nodes must count this one as stopped. They must from the moment at which it asks for a reservation:
-    /// of two nodes that ask at once, at least one then sees the other.
+    /// Whether other nodes must count this one as stopped. That holds as soon as it asks for a reservation, so that of
+    /// two nodes that ask at once, at least one sees the other.
     fn is_about_to_stop(&self, now_us: u64) -> bool {
         now_us < self.reserved_until_us || self.open.values().any(|open| open.query == RESERVE_STOP)
     }
@@ -51,18 +54,20 @@ struct Question {
     until_us: u64,
 }
 
-/// A client's id begins with that of its store, as far as 63 bits hold it. So it means the same client on every node.
+/// The base of a store's client ids. It encodes the store id (as far as 63 bits allow), so a client id is unique in the
+/// cluster.
 pub(super) fn first_client_id(store: StoreId) -> u64 {
     store.0 % 1_000_000 * IDS_PER_STORE
 }
 
-/// Whether a question is answered without the nodes that are silent. These are asked just when something is wrong.
+/// Whether a question gets a partial answer if some nodes stay silent. These questions are asked precisely when
+/// something is wrong.
 fn does_without(query: &ClientsQuery) -> bool {
     matches!(query, ClientsQuery::Monitor | ClientsQuery::Survey(_))
 }
 
 impl Reactor {
-    /// Begins a pending action of a session or a call of this worker.
+    /// Starts a question for a session or a typed call of this worker.
     pub(super) fn ask_about_clients(
         &mut self,
         id: RequestId,
@@ -76,7 +81,7 @@ impl Reactor {
         self.on_worker(0, move |first| first.open_question(id, &query, is_for_all_nodes))
     }
 
-    /// Stores without a connection are left out: they are down, or cut off from this one.
+    /// The stores to send a question to. Disconnected stores are left out.
     pub(super) fn stores_to_ask(&self, is_for_all_nodes: bool) -> BTreeSet<StoreId> {
         let view = self.view.view();
         let asks_others = is_for_all_nodes && view.knows(Feature::ClientLists);
@@ -84,7 +89,8 @@ impl Reactor {
         others.map(|store| store.id).chain([view.store]).collect()
     }
 
-    /// Stores of older releases could not read the question. They count as missing, like those without a connection.
+    /// The stores to ask whether this node may stop. Older releases cannot parse the question, so they count as
+    /// missing, like disconnected stores.
     fn stores_to_ask_about_stop(&self) -> BTreeSet<StoreId> {
         let stores = self.view.view().stores.iter().map(|store| store.id);
         let others = stores.filter(|store| self.store.peer_knows(*store, Feature::ReplicaHealth));
@@ -98,7 +104,7 @@ impl Reactor {
         is_for_all_nodes: bool,
     ) -> Result<(), RunError> {
         if self.client_lists.open.len() >= OPEN_MAX {
-            // Its worker asks for the feeds soon in any case.
+            // The monitor's worker asks for the feeds again within a second anyway.
             if *query == ClientsQuery::Monitor {
                 return self.end_pending_action(id, |writer| writer.ok());
             }
@@ -121,7 +127,7 @@ impl Reactor {
         }
         // A partial answer must come before the asker gives up.
         let patience_ms = self.config.request_timeout_ms / if does_without(query) { 4 } else { 1 };
-        // By the clock, so that an answer to the process before this one fits no question.
+        // Derived from the clock, so that an answer meant for this node's previous process matches no question.
         let number = (self.client_lists.last + 1).max(self.times.wall_ms * 1000);
         let question = Question {
             id,
@@ -199,7 +205,7 @@ impl Reactor {
         }
     }
 
-    /// Adds this worker's replicas, and passes the report on.
+    /// Adds this worker's replicas to the report, and passes it to the next worker. The first worker sends the result.
     fn report_for_stop(
         &mut self,
         (asker, number): (StoreId, u64),
@@ -217,7 +223,8 @@ impl Reactor {
         })
     }
 
-    /// Adds the lines of this worker's clients, and passes them on.
+    /// Adds this worker's matching clients to the list, and passes it to the next worker. The first worker sends the
+    /// result.
     fn find_clients(
         &mut self,
         (asker, number): (StoreId, u64),
@@ -231,7 +238,8 @@ impl Reactor {
                 .map_or(0..0, |at| at..at + 1),
             _ => self.connections.places(),
         };
-        // A client that kills itself still gets its reply. Others may be killed just because they read none.
+        // A client that kills itself still gets its reply. Other victims are closed at once, since they may not be
+        // reading.
         let kills_all_but = match &query {
             ClientsQuery::Kill { filter, .. } => Some(self.connections.place_of_number(filter.asker)),
             _ => None,
@@ -303,7 +311,7 @@ impl Reactor {
         self.end_question(id, Ok(listed))
     }
 
-    /// Answers a call or a session.
+    /// Sends the result to the typed call or session that asked.
     fn end_question(&mut self, id: RequestId, outcome: Result<Field, Failed>) -> Result<(), RunError> {
         match calls::worker_of(id) {
             Some(worker) => self.on_worker(worker, move |worker| {
@@ -334,7 +342,7 @@ impl Reactor {
                 let text = format!("CLUSTERDOWN store {store} has not answered about its clients");
                 self.end_question(question.id, Err(Fault::Unavailable.because(text)))?;
             }
-            // Its session has gone on with further commands.
+            // The session may have continued with further commands.
             self.submit_requests()?;
         }
         Ok(())

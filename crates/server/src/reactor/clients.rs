@@ -1,4 +1,5 @@
-//! Client connections: accepts them, runs their sessions, and brings them the store's answers.
+//! Serves RESP clients: accepts connections, runs their sessions, submits their requests to the store, and delivers the
+//! outcomes.
 
 use std::io::Write as _;
 
@@ -19,7 +20,7 @@ use crate::run::RunError;
 use crate::users::changes::UNDER_WAY;
 
 const FULL: &str = "ERR max number of clients reached";
-/// Connections beyond the limit that stay open until they have received the refusal. Further ones are closed at once.
+/// How many connections over the limit may stay open until they have read the refusal. Further ones are closed at once.
 const REFUSED_MAX: usize = 16;
 
 impl Reactor {
@@ -70,7 +71,8 @@ impl Reactor {
             Ok(at) if has_room => {
                 self.with_session(at, |session, context| session.greet(&context.node.access))
             }
-            // For the same reason the connection stays open until the client has had time to read the refusal.
+            // Closing now could lose the refusal, so the connection stays open until the client has had time to read
+            // it.
             Ok(at) => self.connections.refuse(at, FULL),
             Err(error) => self.ports.note_failure(&error),
         }
@@ -97,7 +99,7 @@ impl Reactor {
         }
     }
 
-    /// Runs the session that made a request. Does nothing if its connection is gone.
+    /// Runs `work` on the session that made a request. Does nothing if its connection is gone.
     pub(super) fn complete(
         &mut self,
         id: RequestId,
@@ -123,10 +125,11 @@ impl Reactor {
         self.connections.touch(at);
     }
 
-    /// Hands the sessions' requests to the store, and answers their commands about this node.
+    /// Hands the sessions' requests to the store, and runs their pending actions and node commands, until none are
+    /// left.
     pub(super) fn submit_requests(&mut self) -> Result<(), RunError> {
         loop {
-            // A PUBLISH counts the subscriptions before it in its pipeline.
+            // Subscriptions go first, because a PUBLISH must count those that precede it in its pipeline.
             if self.exchange.has_pending_actions() {
                 for pending_action in self.exchange.take_subscriptions() {
                     self.run_pending_action(pending_action)?;
@@ -146,7 +149,8 @@ impl Reactor {
         }
     }
 
-    /// Deferred reads wait for as long as their connection is there.
+    /// Drops the deferred reads of closed connections. A read is deferred when its client has no capacity for the
+    /// answer yet.
     pub(super) fn keep_deferred(&mut self) {
         let is_wanted = |id| {
             self.connections
@@ -174,7 +178,7 @@ impl Reactor {
         }
     }
 
-    /// Adds this worker's replicas, and passes them to the next. The last one replies.
+    /// For QUORATE STATUS: adds this worker's replicas, and passes the list to the next worker. The last one replies.
     fn gather_status(&mut self, id: RequestId, mut replicas: Vec<ReplicaStatus>) -> Result<(), RunError> {
         replicas.extend(self.store.status(self.times));
         let next = self.worker().number + 1;
@@ -185,7 +189,7 @@ impl Reactor {
         self.end_pending_action(id, move |writer| node_command::status(&replicas).write(writer))
     }
 
-    /// Adds this worker's totals, and passes them to the next. The last one brings them to the session.
+    /// For INFO: adds this worker's totals, and passes them to the next worker. The last one sends them to the session.
     pub(super) fn gather_totals(&mut self, id: RequestId, before: &Totals) -> Result<(), RunError> {
         let (tally, keys) = (self.own_tally(), self.store.key_counts());
         let mut totals = before.plus(&Totals {
@@ -214,7 +218,7 @@ impl Reactor {
         })
     }
 
-    /// Counts the commands that have their replies as ended at `now_us`.
+    /// Records the latency of the commands that have been answered, with `now_us` as their end.
     #[inline]
     pub(super) fn end_answered(&mut self, now_us: u64) {
         if self.exchange.has_answered() {
@@ -227,7 +231,7 @@ impl Reactor {
         }
     }
 
-    /// Replies to a command that the session has left to the node, on whichever worker the session is.
+    /// Completes a session's pending action with a reply, on whichever worker owns the session.
     pub(super) fn end_pending_action(
         &mut self,
         id: RequestId,
@@ -247,7 +251,7 @@ impl Reactor {
         self.connections.worker_of(ClientSession::connection_of(id))
     }
 
-    /// Brings the store's replies to the sessions, as long as the slice lasts.
+    /// Delivers the store's replies to the sessions, until the time slice is used up.
     #[inline]
     pub(super) fn reply(&mut self, slice: &mut Slice) -> Result<(), RunError> {
         if self.has_replies() {
@@ -264,7 +268,7 @@ impl Reactor {
     #[inline(never)]
     fn bring_replies(&mut self, slice: &mut Slice) -> Result<(), RunError> {
         while self.has_replies() {
-            // Before the replies, among which theirs may be.
+            // Deferrals go first, because the replies may already include the answers to these reads.
             if !self.store.effects().deferred.is_empty() {
                 for read in std::mem::take(&mut self.store.effects().deferred) {
                     if read.id >= calls::FIRST_ID {
@@ -278,9 +282,9 @@ impl Reactor {
                 self.exchange.postpone_replies(self.store.effects());
                 break;
             }
-            // Sessions go on with further commands.
+            // The sessions continue with further commands, which need current permissions.
             self.follow_users()?;
-            // A client that publishes to itself may unsubscribe as soon as it has the reply.
+            // Messages go first: a client that publishes to itself may unsubscribe as soon as it has the reply.
             self.deliver()?;
             let mut replies = self.exchange.take_replies(self.store.effects());
             for (id, outcome) in replies.drain(..) {
@@ -298,14 +302,14 @@ impl Reactor {
         Ok(())
     }
 
-    /// Takes the outcome of a call, or of a change of the users.
+    /// Handles the outcome of a typed call, or of a change of the users.
     #[cold]
     fn complete_sessionless(&mut self, id: RequestId, outcome: ClientOutcome) -> Result<(), RunError> {
         if id == UNDER_WAY {
             self.users.change_ended(&outcome, self.times.mono_us);
             return self.run_changes();
         }
-        // Otherwise it is a read that was too long. Its caller makes it again, so nothing has failed.
+        // An outcome that no call awaits belongs to a read that was too long. Its caller retries, so it is no failure.
         if self.calls.awaits(id) {
             self.count_outcome(&outcome);
             self.calls.complete(id, outcome);

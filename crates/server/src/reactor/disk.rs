@@ -1,4 +1,5 @@
-//! Writes the log, and watches how much space the disks have left.
+//! The reactor's interface to the disks: starts log writes and engine flushes, reports their completion to the store,
+//! and monitors free space.
 
 use quorate_proto::Feature;
 use quorate_store::{Effects, Input, LogToken, Store, StoreError, Times};
@@ -9,7 +10,7 @@ use crate::engine_worker::EngineWorker;
 use crate::log_writer::LogWriter;
 use crate::run::RunError;
 
-/// Microseconds between two checks of the space that the disks have left.
+/// Microseconds between two checks of free disk space.
 const DISK_CHECK_US: u64 = 500_000;
 
 pub(crate) struct Disk {
@@ -31,7 +32,8 @@ impl Disk {
         &self.log
     }
 
-    /// Begins what the store wants durable. Returns the log write if it is done already, with the microseconds that it took.
+    /// Starts the log writes and the engine flush that the store asks for. If the log write has completed inline,
+    /// returns its token and duration in microseconds.
     #[inline]
     pub(super) fn write(&mut self, effects: &mut Effects) -> Result<Option<(LogToken, u64)>, RunError> {
         if let Some(up_to) = effects.make_durable.take() {
@@ -57,7 +59,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Looks after the disks, if it is time.
+    /// Checks free space and the engine's progress, if that is due.
     pub(super) fn check_space(
         &mut self,
         store: &mut Store,
@@ -69,7 +71,7 @@ impl Disk {
         }
         self.engine.log_stall(store.engine_stalled_us());
         if store.worker().is_first() {
-            // No older release, which could not read such tables, can run this store any more.
+            // From this cluster version on, no release that cannot read compressed tables can open this store.
             if store.knows(Feature::LargeKeys) {
                 store.engine().allow_compression();
             }

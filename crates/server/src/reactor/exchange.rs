@@ -1,4 +1,4 @@
-//! What is on its way between the sessions and the store, and how long commands take.
+//! The buffers between a worker's client sessions and its store, and the measurement of command latency.
 
 use quorate_proto::ForwardBody;
 use quorate_resp::client::{
@@ -13,9 +13,9 @@ type Replies = Vec<(RequestId, ClientOutcome)>;
 
 #[derive(Default)]
 pub(super) struct Exchange {
-    /// Replies that wait for the next poll, because their sessions have had their slice of time.
+    /// Replies that wait for the next turn, because this turn's time slice is used up.
     postponed: Replies,
-    /// Commands that end at the next reading of the clock.
+    /// Answered commands whose latency is recorded at the next reading of the clock.
     answered: Answered,
     latencies: Latencies,
     throttle: Throttle,
@@ -39,7 +39,7 @@ impl Exchange {
         self.queued = queued;
     }
 
-    /// Lets a session work, and collects what it leaves.
+    /// Runs `work` on a session, and collects the requests and pending actions that it produces.
     #[inline]
     pub(super) fn run(
         &mut self,
@@ -87,7 +87,7 @@ impl Exchange {
         Ok(())
     }
 
-    /// Whether sessions have left anything that the store or the node has not been given yet.
+    /// Whether requests, pending actions or node commands are waiting to be submitted.
     #[inline]
     pub(super) fn has_unsubmitted(&self) -> bool {
         !self.requests.is_empty() || self.has_pending_actions() || self.has_node_commands()
@@ -169,7 +169,7 @@ impl Exchange {
     }
 }
 
-/// How long the answer to a request may be, if it is a read of a pipeline.
+/// The size limit for a request's answer, if it is a pipelined read.
 fn room_for(connections: &mut Connections, request: &ClientRequest) -> Option<u32> {
     if !matches!(request.body, ForwardBody::Read(_)) {
         return None;

@@ -1,4 +1,5 @@
-//! Moves the clients that follow Sentinels: here from a node that is lost, and away when this one cannot serve.
+//! Failover for clients that use Redis Sentinel: calls them to this node when theirs is lost, and sends them away when
+//! this node cannot serve.
 
 use quorate_resp::client::{Sentinel, StoreInfo};
 
@@ -6,7 +7,7 @@ use super::Reactor;
 use crate::run::RunError;
 
 impl Reactor {
-    /// Has all workers act on what the first has found in its last account.
+    /// Makes all workers act on the failovers that the first worker found with its last status.
     pub(super) fn fail_over(&mut self) -> Result<(), RunError> {
         let Some(moves) = self.publisher.take_moves() else {
             return Ok(());
@@ -20,7 +21,7 @@ impl Reactor {
             let moves = moves.clone();
             self.on_worker(worker, move |reactor| {
                 if moves.must_leave {
-                    // An error would not do: libraries ask their Sentinels only when they connect.
+                    // An error reply would not help: client libraries ask their Sentinels only when they connect.
                     reactor.connections.dismiss();
                 }
                 moves.lost.iter().for_each(|lost| reactor.announce_switch(lost));

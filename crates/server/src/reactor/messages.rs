@@ -1,4 +1,7 @@
-//! Brings messages to the subscribers of this node.
+//! Pub/sub delivery: sends published messages and keyspace notifications to this worker's subscribers.
+//!
+//! Redis has no way to tell a subscriber that it has missed a message, so a subscriber that may have missed one is
+//! disconnected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +19,7 @@ use crate::run::RunError;
 pub(super) struct Subscribers(BTreeMap<Topic, BTreeSet<u32>>);
 
 impl Subscribers {
-    /// Returns how many the topic has afterwards.
+    /// Adds or removes a subscriber. Returns how many subscribers the topic then has.
     fn set(&mut self, connection: u32, topic: &Topic, is_on: bool) -> u32 {
         let subscribers = self.0.entry(topic.clone()).or_default();
         if is_on {
@@ -31,7 +34,7 @@ impl Subscribers {
         count
     }
 
-    /// The channel and the patterns that match it, each with its connections.
+    /// The subscribers of a channel, and of each pattern that matches it.
     fn of(&self, channel: &Topic) -> impl Iterator<Item = (&Topic, &BTreeSet<u32>)> {
         let first = |kind| Topic {
             kind,
@@ -49,16 +52,19 @@ impl Subscribers {
 #[derive(Clone, Copy)]
 enum Recipients {
     All,
-    /// Those who count databases so.
+    /// Only sessions with this numbering of databases. The channel of a keyspace notification contains the database's
+    /// number.
     Counting(Numbering),
-    /// Not those with a pattern: an application that listens to `*` expects only its own messages.
+    /// Only subscribers of the channel itself, not of patterns: an application that listens to `*` expects only its own
+    /// messages.
     ByName,
 }
 
 impl Reactor {
-    /// A subscription begins or ends.
+    /// Starts or ends a subscription, and tells the store the topic's new subscriber count.
     pub(super) fn subscribe(&mut self, connection: u32, topic: Topic, is_on: bool) -> Result<(), RunError> {
-        // E11: the store has checked the order of the waiting messages only for the subscribers so far.
+        // Deliver the waiting messages first: the store has checked their order only for the existing subscribers
+        // (E11).
         if is_on && self.store.effects().notices.is_empty() {
             self.deliver_published();
         }
@@ -79,14 +85,15 @@ impl Reactor {
         Ok(())
     }
 
-    /// Has the store answer when the cluster knows what this worker has told it so far.
+    /// Asks the store to answer request `id` once the cluster knows this worker's subscriptions and tracking so far.
     pub(super) fn confirm(&mut self, id: RequestId) -> Result<(), RunError> {
         self.store.handle(self.times, Input::Confirm(id))?;
         self.send();
         Ok(())
     }
 
-    /// Delivers what the store has got. Notices come first, so that no subscriber gets a message from behind a gap.
+    /// Delivers the store's notices and messages. Notices go first, so that no subscriber gets a message that follows a
+    /// gap.
     #[inline]
     pub(super) fn deliver(&mut self) -> Result<(), RunError> {
         while !self.store.effects().notices.is_empty() {
@@ -108,7 +115,7 @@ impl Reactor {
                 Notice::MessagesLost => self.close_subscribers(self.connections.places()),
             }
         }
-        // Invalidations that are redirected.
+        // Invalidations with REDIRECT leave pending actions.
         self.submit_requests()
     }
 
@@ -120,7 +127,7 @@ impl Reactor {
         }
         let events = self.store.key_events();
         for published in all {
-            // E3
+            // A late message goes only to subscriptions that are older than it (E3).
             let until_ms = if published.is_late {
                 published.wall_ms
             } else {
@@ -179,7 +186,8 @@ impl Reactor {
         }
     }
 
-    /// Delivers a message on a channel.
+    /// Delivers a message to the subscribers of a channel. Closes those that cannot take it, or for which it may be too
+    /// old.
     fn deliver_on(&mut self, channel: Topic, payload: &[u8], until_ms: u64, to: Recipients) {
         let (mut clogged, mut in_doubt) = (Vec::new(), Vec::new());
         for (topic, subscribers) in self.subscribers.of(&channel) {
@@ -215,7 +223,7 @@ impl Reactor {
         self.close_subscribers(in_doubt);
     }
 
-    /// Closes a connection for which too many messages or invalidations wait.
+    /// Closes a connection that has too many unread messages or invalidations.
     pub(super) fn cut_off(&mut self, at: usize) {
         let Some(connection) = self.connections.get(at) else {
             return;
@@ -233,7 +241,8 @@ impl Reactor {
         self.connections.close(at, self.poller.registry());
     }
 
-    /// E5: Redis's clients know of no other sign that they have missed messages than the end of their connection.
+    /// Closes subscribers that may have missed messages. A closed connection is the only such signal that Redis clients
+    /// understand (E5).
     fn close_subscribers(&mut self, places: impl IntoIterator<Item = usize>) {
         let mut clients = 0;
         for at in places {

@@ -1,7 +1,7 @@
-//! Brings the nodes' feeds of commands to those who have sent MONITOR.
+//! MONITOR across the cluster: each node sends a feed of its commands to the nodes that have monitoring clients.
 //!
-//! A worker with monitors asks for the feeds again and again. So a node that restarts or joins is soon included, and nobody has to
-//! say when the last monitor is gone.
+//! A feed is leased. A worker with monitors renews the lease every second, so a node that restarts or joins is soon
+//! included, and the feed ends by itself after the last monitor is gone.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ const LEASE_US: u64 = 10_000_000;
 
 #[derive(Default)]
 pub(super) struct Monitors {
-    /// The connections of this worker that monitor, and whether they see all nodes.
+    /// This worker's monitoring connections, and whether each sees all nodes.
     connections: BTreeMap<u32, bool>,
     ask_at_us: u64,
     /// At the first worker: the stores that get this node's feed, and until when.
@@ -32,7 +32,7 @@ impl Monitors {
 }
 
 impl Reactor {
-    /// A store asks for this node's feed.
+    /// Starts or renews a store's lease on this node's feed.
     pub(super) fn feed(&mut self, store: StoreId) {
         self.monitors.stores.insert(store, self.times.mono_us + LEASE_US);
         self.view.view().diagnosis.switch_feed(true);
@@ -89,7 +89,7 @@ impl Reactor {
         });
     }
 
-    /// Shows a store's feed to the monitors of this worker, and passes it on.
+    /// Writes a store's feed to this worker's monitors, and passes it to the next worker.
     pub(super) fn show_feed(&mut self, from: StoreId, feed: Bytes) -> Result<(), RunError> {
         self.forget_former_monitors();
         for (id, is_for_all_nodes) in &self.monitors.connections {

@@ -1,4 +1,5 @@
-//! The other nodes: handles their messages, sends to them, and follows their addresses.
+//! The reactor's side of the peer connections: hands incoming messages to the store, sends outgoing ones, and tracks
+//! the peers' addresses.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,13 +19,14 @@ use crate::job_threads::Ended;
 use crate::run::RunError;
 use crate::view::ViewKeeper;
 
-/// Lines of MONITOR are dropped if their peer has no room for so long.
+/// MONITOR lines are dropped if the connection to their peer stays congested for this long.
 const FEED_PATIENCE_US: u64 = 1_000_000;
-/// While more than this waits to be sent on a connection, long answers are held back. A connection with too much
-/// waiting is closed, and many clients would lose their answers with it.
+/// Large responses are held back while a connection has more than this queued. The transport closes a connection with
+/// too much queued, and many clients would then lose their answers.
 const BULK_BYTES_WAITING_MAX: usize = 64 << 20;
 
-/// The connections to the other nodes. The first worker has them, and gives the others their worker links.
+/// The connections to the other nodes, direct and relayed. Only the first worker has them; it hands the worker links to
+/// the other workers.
 pub(crate) struct Links {
     peers: Peers,
     circuits: Circuits,
@@ -32,16 +34,16 @@ pub(crate) struct Links {
     version: u16,
     book: AddressBook,
     comparison: Comparison,
-    /// The events of the direct connections, until `circuits` has seen them.
+    /// Events of the direct connections that `circuits` has not processed yet.
     direct_events: Vec<PeerEvent>,
-    /// The events of direct connections and circuits alike, for the store.
+    /// Events of both direct and relayed connections, ready for the store.
     events: Vec<PeerEvent>,
-    /// The events of new peers, which wait until their bindings are durable (P7). A peer that gets no answers sends little.
+    /// Events of new peers, held until the binding of the peer's store id to its incarnation is durable (P7). The queue
+    /// stays short, because a peer that gets no answers sends little.
     unbound: BTreeMap<StoreId, Vec<PeerEvent>>,
-    /// The worker links of each [`PeerEvent::Up`] that has waited there.
+    /// The worker links of each [`PeerEvent::Up`] that is held in `unbound`.
     held_worker_links: BTreeMap<StoreId, VecDeque<Vec<WorkerLink>>>,
-    /// Responses with large values that wait until their peer has taken earlier ones, each with the time when its
-    /// request expires.
+    /// Large responses that wait for their connection to drain, each with the time when its request expires.
     bulk_responses: Vec<(u64, StoreId, PeerMessage)>,
 }
 
@@ -144,7 +146,7 @@ impl Reactor {
         links.events = events;
         for (from, message) in about_clients {
             if !self.store.users().shuns(from, self.times.mono_us) {
-                // Sessions go on with further commands.
+                // Sessions may continue with further commands, which need current permissions.
                 self.follow_users()?;
                 self.hear_about_clients(from, *message)?;
                 self.submit_requests()?;
@@ -156,7 +158,7 @@ impl Reactor {
         self.compare_settings(has_changed)
     }
 
-    /// Takes over the stores and addresses that the controller reports.
+    /// Adopts the stores and addresses that the controller reports.
     pub(super) fn update_addresses(&mut self) -> Result<(), RunError> {
         let (Some(stores), Some(links)) = (self.store.effects().stores.take(), &mut self.links) else {
             return Ok(());
@@ -182,7 +184,7 @@ impl Reactor {
         }
     }
 
-    /// Tells the other workers how the stores are reached, and which are connected.
+    /// Tells the other workers the stores' addresses, and which stores are connected.
     fn share_stores(&mut self) {
         for worker in self.worker().others() {
             let stores = self.view.view().stores.clone();
@@ -244,7 +246,7 @@ impl Links {
         self.unbound.entry(store).or_default().push(event);
     }
 
-    /// A new peer's binding is durable. Its events come before all newer ones.
+    /// Releases the held events of a new peer whose binding has become durable. They go before all newer events.
     pub(super) fn bound(&mut self, store: StoreId) {
         self.events
             .splice(..0, self.unbound.remove(&store).unwrap_or_default());
@@ -330,7 +332,7 @@ impl Links {
         self.events.shrink_to_fit();
     }
 
-    /// Takes over the address that a connected store reports. The store may have moved.
+    /// Adopts the address that a connected store reports, since the store may have moved.
     fn learn_address(&mut self, store: StoreId, view: &mut ViewKeeper) -> Result<(), RunError> {
         let Some(address) = self.peers.said_address(store).map(str::to_owned) else {
             return Ok(());
@@ -398,7 +400,8 @@ impl Links {
         self.peers.flush(&mut self.direct_events);
     }
 
-    /// Sends the responses with large values for which their peers have room, oldest first.
+    /// Sends the large responses whose connections have capacity, oldest first. Drops the expired ones that must still
+    /// wait.
     fn send_bulk_responses(&mut self, now_us: u64) {
         let (peers, circuits) = (&mut self.peers, &self.circuits);
         self.bulk_responses.retain(|(until_us, to, message)| {
@@ -407,7 +410,7 @@ impl Links {
             if waiting.iter().any(|bytes| *bytes > BULK_BYTES_WAITING_MAX) {
                 return now_us < *until_us;
             }
-            // As above, one that cannot be sent counts as lost.
+            // A response that cannot be sent counts as lost.
             let mut send = |channel| peers.send_routed(circuits, *to, channel, message);
             let _ = send(Channel::Bulk) || send(Channel::Raft);
             false

@@ -1,4 +1,4 @@
-//! When the reactor goes on: at events of its sockets, and by the clock.
+//! The reactor's poll for socket events, and its timers.
 
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
@@ -8,10 +8,11 @@ use mio::{Events, Poll, Registry};
 use crate::clock::{self, Every};
 use crate::run::RunError;
 
-/// A yield that takes longer has given the core to something that keeps it, such as a merge. Then there is a pause without.
+/// A yield that takes longer than this gave the core to a long computation, such as a compaction. Yielding is then
+/// paused.
 const YIELD_US_MAX: u64 = 2_000;
 const YIELD_PAUSE_US: u64 = 100_000;
-/// Microseconds between two times at which empty buffers are given up.
+/// Microseconds between two passes that free empty buffers.
 const TIDY_US: u64 = 5_000_000;
 /// Events taken by one poll.
 const EVENTS: usize = 1024;
@@ -40,7 +41,7 @@ impl Poller {
         self.poll.registry()
     }
 
-    /// Waits for events. They go to [`Poller::give_back`] before the next poll.
+    /// Waits for events. The caller must return the buffer with [`Poller::give_back`] before the next poll.
     #[inline]
     pub(super) fn poll(&mut self, timeout: Duration) -> Result<Events, RunError> {
         match self.poll.poll(&mut self.events, Some(timeout)) {
@@ -57,7 +58,7 @@ impl Poller {
         Duration::from_micros(self.tick.left_us(clock::mono_us()))
     }
 
-    /// Two ticks are never closer than a tick (L1, L2).
+    /// Whether a tick is due. Two ticks are never less than the tick interval apart, which leases rely on (L1, L2).
     pub(super) fn is_tick_due(&mut self, now_us: u64) -> bool {
         self.tick.is_due(now_us)
     }

@@ -1,4 +1,4 @@
-//! The ports for clients. Only those of the first worker listen.
+//! The listening sockets for RESP clients. Only the first worker has any.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -26,7 +26,7 @@ pub(crate) struct Ports {
     certificates: Arc<Certificates>,
     /// More connections may wait to be accepted. Readiness is edge-triggered, so a listener does not report them again.
     has_more: bool,
-    /// Clients that have come so far.
+    /// The number of clients accepted so far.
     arrivals: u64,
     failures: u64,
 }
@@ -34,7 +34,7 @@ pub(crate) struct Ports {
 struct Port {
     listener: TcpListener,
     serves_plain: bool,
-    /// How many more it may accept in this turn.
+    /// How many more connections this port may accept in the current turn.
     allowance: usize,
 }
 
@@ -49,7 +49,7 @@ impl Ports {
         }
     }
 
-    /// Binds the clients' port, and the one for TLS alone if there is one.
+    /// Binds the client port, and the TLS-only port if one is configured.
     pub(crate) fn bind(
         config: &ServerConfig,
         certificates: Arc<Certificates>,
@@ -76,7 +76,7 @@ impl Ports {
         Ok(ports)
     }
 
-    /// The certificates as they are now.
+    /// The current certificates.
     pub(super) fn tls(&self) -> NodeTls {
         self.certificates.get()
     }
@@ -96,7 +96,8 @@ impl Ports {
         }
     }
 
-    /// The next connection of this turn. One at a time, so that those which are refused hold no file descriptors.
+    /// Accepts the next connection of this turn. One at a time, so that refused connections do not pile up file
+    /// descriptors.
     pub(super) fn accept(&mut self) -> Option<(Stream<TcpStream>, SocketAddr)> {
         loop {
             let port = self.open.iter_mut().find(|port| port.allowance > 0)?;

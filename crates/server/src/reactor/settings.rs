@@ -1,4 +1,5 @@
-//! Follows what peers tell of their settings, on the first worker.
+//! Compares this node's settings with those that its peers announce, and inherits the numbering of databases. Runs on
+//! the first worker.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +11,10 @@ use crate::config::RedisMode;
 use crate::remembered::{Inherited, Remembered};
 use crate::run::RunError;
 
-/// What the comparison goes by.
+/// The inputs of the comparison.
 #[derive(Default)]
 pub(super) struct Comparison {
-    /// Those that are connected.
+    /// The settings of the connected peers.
     peers: BTreeMap<StoreId, Told>,
     /// The node takes the numbering of the first peer that it meets.
     awaits_numbering: bool,
@@ -39,7 +40,8 @@ impl Comparison {
 }
 
 impl Reactor {
-    /// Takes a peer's numbering of databases if this node has none yet. No key was served so far, for lack of a majority.
+    /// Adopts a peer's numbering of databases (`single` mode or not) if this node has none yet. That is safe, because
+    /// without a majority the node has not served any key.
     pub(super) fn inherit_numbering(&mut self) -> Result<(), RunError> {
         let Some(links) = &mut self.links else {
             return Ok(());
@@ -75,7 +77,7 @@ impl Reactor {
         })
     }
 
-    /// Logs what is wrong with the settings when that changes, and tells all workers.
+    /// Compares the settings again if peers have changed. Logs new findings, and shares them with all workers.
     pub(super) fn compare_settings(&mut self, peers_changed: bool) -> Result<(), RunError> {
         let Some(comparison) = self.links.as_mut().map(Links::comparison) else {
             return Ok(());

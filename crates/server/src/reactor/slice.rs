@@ -1,16 +1,17 @@
-//! How long the reactor goes on with reads that follow from one another.
+//! Time slices, which limit how long the reactor keeps serving one chain of reads.
 //!
-//! A leader that has a lease, or is the only replica, answers a read without waiting for anybody. So without a limit the
+//! A leader that has a lease, or is the only replica, answers a read without waiting for anybody. Without a limit, the
 //! pages of one DBSIZE would keep it from other clients, and from its heartbeats, for seconds.
 
 use crate::clock;
 
 const SLICE_US: u64 = 2_000;
 
-/// For encoding a long reply. Its session gets two in a turn, and another client may wait for two turns.
+/// The slice for encoding a long reply. It is short because a session gets two per turn, and another client may wait
+/// for two turns.
 const SHORT_US: u64 = 400;
 
-/// A slice of time. It begins with the first look at it, so the first step always fits.
+/// A time slice. It starts when it is first checked, so the first step always runs.
 #[derive(Default)]
 pub(super) struct Slice {
     began_us: Option<u64>,

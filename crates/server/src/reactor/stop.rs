@@ -1,13 +1,13 @@
-//! How a node stops with little disturbance for its clients.
+//! Graceful shutdown, in three steps:
 //!
-//! 1. It transfers its leaderships, and serves and forwards as before.
-//! 2. It closes its port, and each connection as soon as no command is under way on it. The clients go to other nodes,
-//!    which know the new leaders by then.
-//! 3. From connections that always have a command under way it reads no more. It answers what it has read, and closes
-//!    them.
+//! 1. The node transfers its leaderships, while it keeps serving and forwarding.
+//! 2. It closes its port, and closes each connection as soon as that is idle. Clients go to other nodes, which know the
+//!    new leaders by then.
+//! 3. It stops reading from connections that never become idle, answers what it has read, and closes them.
 //!
-//! Each worker takes these steps, but none closes connections while another leads, and none ends while another has clients.
-//! Each step has a time limit, so neither a client that does not read nor a shard without a majority delays the end.
+//! Each worker takes these steps, but none closes connections while another leads, and none ends while another has
+//! clients. Each step has a time limit, so neither a client that does not read nor a shard without a majority can delay
+//! the exit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,23 +19,24 @@ use super::slice::Slice;
 use crate::post::Tally;
 use crate::run::RunError;
 
-/// A transfer takes milliseconds. If it takes longer, no other store can lead, for example because all stop at once.
+/// The time limit for leadership transfers. One takes milliseconds; if it takes longer, no other store can lead, for
+/// example because all stop at once.
 const TRANSFER_US: u64 = 1_000_000;
-/// How long connections may take to have a moment without a command under way.
+/// How long connections get to become idle.
 const DRAIN_US: u64 = 1_000_000;
-/// After that, how long the commands that were read may take to be answered,
+/// After draining, how long the commands that were already read may take to be answered.
 const LAST_ANSWERS_US: u64 = 4_000_000;
-/// and how long clients may take to read the answers.
+/// After draining, how long clients may take to read their last replies.
 const LAST_READS_US: u64 = 500_000;
 
-/// How far a worker has stopped.
+/// A worker's progress in shutting down.
 #[derive(Default)]
 pub(super) struct Stop {
     is_requested: Arc<AtomicBool>,
     since_us: Option<u64>,
     has_transferred: bool,
     port_closed_us: Option<u64>,
-    /// It waits only for the other workers, whose clients may need its shards.
+    /// The worker waits only for the other workers, whose clients may need its shards.
     is_done: bool,
     has_ended: bool,
 }
@@ -48,7 +49,7 @@ impl Stop {
         }
     }
 
-    /// Whether it begins now.
+    /// Returns true once, when shutdown has been requested.
     fn begins(&mut self, now_us: u64) -> bool {
         let begins = self.is_requested.load(Ordering::Relaxed) && self.since_us.is_none();
         if begins {
@@ -57,7 +58,7 @@ impl Stop {
         begins
     }
 
-    /// Adds what the other workers wait for.
+    /// Adds the worker's progress to its tally, where the other workers see it.
     pub(super) fn add_to(&self, tally: Tally) -> Tally {
         Tally {
             leading: u64::from(!self.has_transferred),
@@ -69,7 +70,7 @@ impl Stop {
 }
 
 impl Reactor {
-    /// Begins to stop if that was requested.
+    /// Starts the shutdown if it was requested.
     pub(super) fn begin_shutdown(&mut self) -> Result<(), RunError> {
         if self.stop.begins(self.times.mono_us) {
             if self.worker().is_first() {
@@ -81,7 +82,7 @@ impl Reactor {
         Ok(())
     }
 
-    /// Continues to stop. Returns whether only [`Reactor::end`] is left to do.
+    /// Advances the shutdown. Returns whether only [`Reactor::end`] is left to do.
     pub(super) fn has_stopped(&mut self) -> bool {
         let Some(since_us) = self.stop.since_us else {
             return false;
@@ -105,7 +106,7 @@ impl Reactor {
         let is_done =
             under_way == 0 && (open == 0 || now_us >= last_us + LAST_READS_US) && (drained || is_late);
         self.stop.is_done = is_done || now_us >= last_us + LAST_ANSWERS_US;
-        // The first worker ends last, because it sends what the others have to say at their end.
+        // The first worker ends last, because it sends the other workers' final messages to the peers.
         let awaited = if self.worker().is_first() {
             others.ended
         } else {
@@ -123,7 +124,7 @@ impl Reactor {
         false
     }
 
-    /// Accepts the connections that wait already, because a reset would look like a failure, and closes the port.
+    /// Closes the port. Connections in the backlog are accepted first, because a reset would look like a failure.
     fn close_port(&mut self) {
         self.accept();
         while self.ports.has_more() {

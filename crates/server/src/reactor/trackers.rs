@@ -1,4 +1,4 @@
-//! The connections of a worker that track keys, and what each has read.
+//! The tracking table for client-side caching: which connections of a worker have read which keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
@@ -6,15 +6,15 @@ use std::hash::{BuildHasher as _, RandomState};
 /// The most pairs of a key and a connection that has read it.
 const READS_MAX: usize = 250_000;
 
-/// A key is kept as its hash, so long names cost no more. The hash has a secret, so no client can aim at a collision.
+/// Keys are stored as hashes, so long names cost no more. The hash is keyed, so clients cannot provoke collisions.
 ///
 /// Invariant: `readers` and `reads` hold the same pairs.
 #[derive(Default)]
 pub(super) struct Trackers {
-    /// Has every connection that tracks.
+    /// The keys that each connection has read. Every tracking connection has an entry.
     reads: BTreeMap<u32, BTreeSet<u64>>,
     readers: BTreeSet<(u64, u32)>,
-    /// The connections that hear of all keys.
+    /// The connections in BCAST mode, which are offered all changed keys.
     broadcast: BTreeSet<u32>,
     hasher: RandomState,
 }
@@ -47,7 +47,8 @@ impl Trackers {
         self.broadcast.remove(&connection);
     }
 
-    /// Notes a read. If that fills the table, it forgets the reads of the connection that has the most, and returns that.
+    /// Records a read. If the table is then full, forgets the reads of the connection that has the most, and returns
+    /// that connection so that its whole cache can be invalidated.
     #[must_use]
     pub(super) fn read(&mut self, connection: u32, key: &[u8]) -> Option<u32> {
         let hash = self.hasher.hash_one(key);
@@ -61,7 +62,7 @@ impl Trackers {
         Some(largest)
     }
 
-    /// Takes out the connections that have read a key, except one.
+    /// Removes and returns the connections that have read a key, apart from `except`.
     pub(super) fn take_readers(&mut self, key: &[u8], except: Option<u32>) -> Vec<u32> {
         let hash = self.hasher.hash_one(key);
         let readers = self

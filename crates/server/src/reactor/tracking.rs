@@ -1,4 +1,4 @@
-//! Brings invalidations to the clients that track keys.
+//! Client-side caching (CLIENT TRACKING): sends invalidations to the clients that have read a changed key.
 
 use bytes::Bytes;
 use quorate_resp::client::{ClientContext, ClientSession, Invalidation, Redirect, TrackingPendingAction};
@@ -43,7 +43,7 @@ impl Reactor {
         }
     }
 
-    /// A script has read keys for a client, which may be one of this worker.
+    /// Tracks the keys that a script has read for a client, if that client belongs to this worker.
     pub(super) fn track_for(&mut self, client: u64, keys: Vec<Bytes>) -> Result<(), RunError> {
         let place = self.connections.place_of_number(client);
         match place.and_then(|at| self.connections.get(at)?.session.as_target()) {
@@ -54,7 +54,7 @@ impl Reactor {
         }
     }
 
-    /// A write has changed keys. `by` is its request.
+    /// Invalidates keys that a write has changed. `by` is the write's request, for NOLOOP.
     pub(super) fn invalidate_keys(&mut self, keys: &[Bytes], by: Option<RequestId>) {
         let writer = by
             .filter(|id| *id < crate::calls::FIRST_ID)
@@ -75,7 +75,8 @@ impl Reactor {
         }
     }
 
-    /// What was read stays tracked: node-redis keeps a reply that arrives together with the order to drop its cache.
+    /// Tells all tracking clients to drop their caches. Their keys stay tracked, because node-redis caches a reply that
+    /// arrives together with this message.
     pub(super) fn invalidate_all(&mut self) {
         for connection in self.trackers.all() {
             self.invalidate(connection, None);
@@ -103,7 +104,7 @@ impl Reactor {
         });
     }
 
-    /// Looks for the client of a REDIRECT, from this worker on.
+    /// Searches this worker and the following ones for the target client of a REDIRECT.
     fn find_target(&mut self, id: RequestId, client: u64) -> Result<(), RunError> {
         let place = self.connections.place_of_number(client);
         let found = place.and_then(|at| self.connections.get(at)?.session.as_target());
@@ -141,7 +142,7 @@ impl Reactor {
         Some(&self.connections.get(at)?.session)
     }
 
-    /// Has a session write to its client, and closes the connection if there is no room for that.
+    /// Lets a session push a message to its client, and closes the connection if its output is full.
     fn push_to(
         &mut self,
         connection: u32,

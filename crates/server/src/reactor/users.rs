@@ -1,4 +1,5 @@
-//! Keeps the sessions to the store's users, and runs their pending actions.
+//! Keeps the sessions' logins and permissions in step with the cluster's users, and dispatches the sessions' pending
+//! actions.
 
 use std::sync::Arc;
 
@@ -15,7 +16,8 @@ use crate::users::changes::Wish;
 use crate::users::logins::{Arrival, Checked, Guess};
 
 impl Reactor {
-    /// U1: comes between reading the clock and running the commands that arrived before.
+    /// Adopts the store's users if they, or their standing, have changed. Must run after the clock is read and before
+    /// the commands that arrived earlier (U1).
     #[inline]
     pub(super) fn follow_users(&mut self) -> Result<(), RunError> {
         let copy = self.store.users();
@@ -32,7 +34,7 @@ impl Reactor {
         let is_first = self.worker().is_first();
         let (copy, access) = (self.store.users(), self.view.access());
         if copy.came_late() && self.users.last_change() == 0 {
-            // U3
+            // These clients were admitted without a login before the users were known (U3).
             tracing::info!(
                 clients = self.connections.open(),
                 "the cluster has users: all clients must connect anew"
@@ -57,11 +59,11 @@ impl Reactor {
         self.run_changes()
     }
 
-    /// Does what a session has asked for.
+    /// Carries out a pending action: work that a session cannot do by itself.
     pub(super) fn run_pending_action(&mut self, pending_action: PendingAction) -> Result<(), RunError> {
         let (now_us, wall_ms) = (self.times.mono_us, self.times.wall_ms);
         match pending_action {
-            // The list of refusals is the whole node's.
+            // `ACL LOG` covers the whole node, so the first worker keeps it.
             PendingAction::ResetLog | PendingAction::Log { .. } if !self.worker().is_first() => {
                 self.ask(0, |first| first.run_pending_action(pending_action))
             }
@@ -114,7 +116,7 @@ impl Reactor {
         Ok(())
     }
 
-    /// The list of refusals is the whole node's, so the first worker keeps it.
+    /// Records a refusal in `ACL LOG`, which the first worker keeps for the whole node.
     pub(super) fn note_refusal(&mut self, refusal: Refusal, client: String) -> Result<(), RunError> {
         self.on_worker(0, move |first| {
             first
@@ -124,7 +126,8 @@ impl Reactor {
         })
     }
 
-    /// The limits of logins are the whole node's, so the first worker checks all passwords.
+    /// Starts checking a password. The first worker checks all of them, because the login limits apply to the whole
+    /// node.
     pub(super) fn check_password(
         &mut self,
         id: RequestId,
@@ -158,7 +161,7 @@ impl Reactor {
         })
     }
 
-    /// Takes what the thread for passwords has finished.
+    /// Continues the logins and user changes whose passwords have been hashed.
     pub(super) fn take_hashes(&mut self) -> Result<(), RunError> {
         let Some(logins) = self.users.take_hashes(self.times) else {
             return Ok(());
@@ -174,7 +177,7 @@ impl Reactor {
             if !checked.is_right && calls::worker_of(id).is_none() {
                 let peer = checked.host.clone();
                 let refusal = Refusal::new("auth", "toplevel", [b"auth", &checked.user, peer.as_bytes()]);
-                // A session reports its failure itself, unless it has not waited for it. A call always does.
+                // A session logs its own failed login, unless it has disconnected. A typed call always logs its own.
                 self.on_worker(self.worker_of(id), move |worker| {
                     match worker.connections.place_of(ClientSession::connection_of(id)) {
                         Some(_) => Ok(()),
@@ -187,7 +190,7 @@ impl Reactor {
         Ok(())
     }
 
-    /// Hands the next change to the store, and answers those that have ended.
+    /// Hands the next change of the users to the store, and answers the changes that have finished.
     pub(super) fn run_changes(&mut self) -> Result<(), RunError> {
         let view = self.view.view();
         let is_served = |id| {
@@ -218,7 +221,7 @@ impl Reactor {
         self.run_changes()
     }
 
-    /// Takes over certificates that have changed, and logs each warning once.
+    /// Adopts reloaded certificates, and logs each new security warning once.
     pub(super) fn look_at_locks(&mut self) {
         let tls = self.ports.tls();
         if let Some(links) = &mut self.links {

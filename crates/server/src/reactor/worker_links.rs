@@ -1,4 +1,4 @@
-//! A worker's own connections to the other nodes (K3).
+//! Handles events of the worker links: each worker's own connections to the other nodes (K3).
 
 use quorate_store::Input;
 use quorate_transport::WorkerLinkEvent;
@@ -30,7 +30,8 @@ impl Reactor {
                         message,
                     },
                 )?,
-                // Messages may be lost, and stores learn of that only as the end of the whole connection.
+                // Messages may have been lost. Stores notice a loss only through a disconnect, so the whole link to the
+                // peer is cut.
                 Err(reason) => self.on_worker(0, move |first| {
                     if let Some(links) = &mut first.links
                         && first.store.link(store) == Some(link)

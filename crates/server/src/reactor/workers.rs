@@ -1,4 +1,4 @@
-//! The other workers of the node: letters to and from them, and their threads.
+//! Runs the node's workers on their threads, and passes messages and tasks between them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,13 +11,13 @@ use crate::clock;
 use crate::post::{Assigned, Look, Post, Tally};
 use crate::run::RunError;
 
-/// That of the main thread, on which the first worker runs.
+/// The same as the stack of the main thread, on which the first worker runs.
 const STACK_BYTES: usize = 8 << 20;
 
-/// How often the first worker looks whether a stuck one goes on.
+/// How often the first worker checks whether a stuck worker has recovered.
 const STUCK_PAUSE: Duration = Duration::from_millis(5);
 
-/// Something that a worker is asked to do.
+/// A closure that runs on another worker's reactor.
 type Task = Box<dyn FnOnce(&mut Reactor) -> Result<(), RunError> + Send>;
 
 #[allow(
@@ -27,15 +27,16 @@ type Task = Box<dyn FnOnce(&mut Reactor) -> Result<(), RunError> + Send>;
 pub(crate) enum Letter {
     Store(WorkerMessage),
     Task(Task),
-    /// With its link. It is no task, because it must be there before the store's first message for it is sent.
+    /// A new connection to a peer, with the number of its link. Tasks run later in the turn, but this must be adopted
+    /// before the store sends its first message on it.
     WorkerLink(WorkerLink, u64),
 }
 
-/// A worker's end of the queues.
+/// One worker's access to the other workers.
 pub(super) struct Company {
     worker: Worker,
     post: Arc<Post<Letter>>,
-    /// What the others have counted.
+    /// The sum of the other workers' tallies.
     others: Tally,
     asked: Vec<(usize, Letter)>,
     letters: Vec<Letter>,
@@ -63,7 +64,7 @@ impl Company {
         self.post.assign(own, most)
     }
 
-    /// Gives each worker link of a new link to the worker that reads it. `own` are those of this one.
+    /// Distributes the connections of a new peer link among the workers. `own` receives this worker's.
     pub(super) fn hand_out(
         &mut self,
         worker_links: Vec<WorkerLink>,
@@ -80,8 +81,8 @@ impl Company {
     }
 
     fn wait_for_stuck(&self, now_us: u64) {
-        // Letters for a stuck worker would fill the memory. Without the first one, the node is stuck as a whole, and the
-        // other nodes go on without it.
+        // Backpressure: messages for a stuck worker would fill the memory. Pausing the first worker stalls the whole
+        // node, and the other nodes then go on without it.
         let stuck = || self.post.stuck(self.worker, now_us);
         while self.worker.is_first()
             && let Some(worker) = stuck()
@@ -105,7 +106,7 @@ impl Company {
     }
 }
 
-/// Closes the post when a worker ends by an error or a panic, so that all end with it (P2).
+/// Closes the mailboxes when a worker ends with an error or a panic, so that all workers end with it (P2).
 struct Alarm(Option<Arc<Post<Letter>>>);
 
 impl Drop for Alarm {
@@ -118,7 +119,7 @@ impl Drop for Alarm {
 pub(crate) fn run_all(mut workers: Vec<Parts>, started: impl FnOnce()) -> Result<(), RunError> {
     let first = workers.remove(0);
     std::thread::scope(|scope| {
-        // For a start that fails, so that the threads end.
+        // Ends the threads that are already running if a later one cannot be started.
         let _alarm = Alarm(Some(Arc::clone(&first.post)));
         let mut threads = Vec::new();
         for parts in workers {
@@ -146,8 +147,9 @@ impl Reactor {
         self.company.worker
     }
 
-    /// The others hear of a failure before this one waits for its log's and engine's threads. Its worker links stay open
-    /// until the first worker has ended: with one of them, a peer would close all.
+    /// Runs the reactor. On failure, the other workers are told before this one waits for its log and engine threads.
+    /// On success the worker links are returned, so that they stay open until the first worker has ended: a peer that
+    /// loses one connection closes all of them.
     fn run_or_end_all(mut self) -> Result<WorkerLinks, RunError> {
         let mut alarm = Alarm(Some(Arc::clone(&self.company.post)));
         self.run()?;
@@ -155,7 +157,7 @@ impl Reactor {
         Ok(self.worker_links)
     }
 
-    /// Has another worker do something.
+    /// Queues a task for another worker.
     pub(super) fn ask(
         &mut self,
         worker: usize,
@@ -164,7 +166,7 @@ impl Reactor {
         self.company.asked.push((worker, Letter::Task(Box::new(task))));
     }
 
-    /// Has any worker do something; this one does it at once.
+    /// Runs a task on any worker: immediately if it is this one, otherwise through its mailbox.
     pub(super) fn on_worker(
         &mut self,
         worker: usize,
@@ -177,7 +179,7 @@ impl Reactor {
         Ok(())
     }
 
-    /// K4: comes before anything is written to a socket.
+    /// Sends the queued messages to the other workers. Must run before anything is written to a socket (K4).
     #[inline]
     pub(super) fn post(&mut self) {
         if !self.worker().has_company() {
@@ -192,7 +194,8 @@ impl Reactor {
         }
     }
 
-    /// Posts what is left, and looks for letters. If it `sleeps`, the next one ends the poll.
+    /// Sends the queued messages, and checks this worker's mailbox. If the worker `sleeps` next, a new message
+    /// interrupts its poll.
     #[inline]
     pub(super) fn look_for_letters(&mut self, sleeps: bool) -> Look {
         if !self.worker().has_company() {
@@ -203,8 +206,8 @@ impl Reactor {
         self.company.post.look(self.worker(), self.own_tally(), sleeps)
     }
 
-    /// Reads the clock, and hands the store the letters that were posted before (L1, L2). K4: comes between reading the
-    /// sockets and running the commands.
+    /// Takes the messages from the mailbox, then reads the clock (L1, L2), and hands them to the store. Must run
+    /// between reading the sockets and running the commands (K4).
     #[inline]
     pub(super) fn take_letters(&mut self) -> Result<(), RunError> {
         if !self.worker().has_company() {
@@ -228,7 +231,7 @@ impl Reactor {
         Ok(())
     }
 
-    /// Does what the letters have asked for.
+    /// Runs the tasks that other workers have sent.
     #[inline]
     pub(super) fn run_tasks(&mut self) -> Result<(), RunError> {
         if self.company.tasks.is_empty() {
@@ -250,7 +253,7 @@ impl Reactor {
         }
     }
 
-    /// What all workers have counted.
+    /// The sum of all workers' tallies.
     pub(super) fn tally(&self) -> Tally {
         self.own_tally().plus(&self.company.others)
     }

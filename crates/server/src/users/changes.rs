@@ -1,7 +1,7 @@
-//! The table of users that is in force on this node, and changes on their way to the controller.
+//! This worker's table of users, and changes to it that are on their way to the controller.
 //!
-//! A change is applied to the table here, and the controller takes the result unless another node was faster. Then it is
-//! applied again, to that node's result.
+//! Changes use optimistic concurrency. The node applies a change to its own table and proposes the result under the
+//! next change number. If another node has taken that number, the change is applied again to that node's table.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,37 +13,37 @@ use quorate_store::{ClientOutcome, Input, RequestId};
 use crate::AUDIT;
 use crate::config::ServerConfig;
 
-/// The store's name for the change that is under way. No connection has it.
+/// The request id of the change in progress. No connection uses it.
 pub(crate) const UNDER_WAY: RequestId = RequestId::DRIVER_MAX;
 
 const NOT_BEGUN: &str = "NOTAPPLIED the controller does not answer; the users were not changed";
 const NOT_CONFIRMED: &str = "UNKNOWN the controller or most stores do not answer; the users may or may not have changed, and \
                              nodes that are cut off may still serve by the old ones";
 
-/// A change, and who wants it.
+/// A requested change of the users.
 pub(crate) struct Wish {
     pub(crate) change: Change,
     /// The command that waits. `None` for the node's settings, and after the deadline.
     pub(crate) id: Option<RequestId>,
     pub(crate) deadline_us: u64,
-    /// For the audit.
+    /// Who requested the change, for the audit log.
     pub(crate) by: String,
 }
 
-/// How many of the users that a change names were there before, or the error reply.
+/// How many of the users named in a change already existed, or the error reply.
 pub(crate) type Changed = Result<usize, String>;
 
 #[derive(Default)]
 pub(crate) struct Changes {
-    /// The store's users, and on top of them the node's password until the cluster has taken it.
+    /// The cluster's users, overlaid with this node's `requirepass` until the cluster has adopted it.
     table: Arc<Table>,
     number: u64,
-    /// That password: as a change, and its hash.
+    /// The `requirepass` setting as a change, and the password's hash.
     setting: Option<(Change, SlowHash)>,
     waiting: VecDeque<Wish>,
-    /// With its number, the table that it makes, and its result.
+    /// The change in progress, with its number, the resulting table, and its reply.
     under_way: Option<(Wish, u64, Table, usize)>,
-    /// Another node has taken this number, so nothing is tried before its change is here.
+    /// A change number that another node has won. Nothing is proposed until that change has arrived.
     taken: u64,
     pub(super) replies: Vec<(RequestId, Changed)>,
 }
@@ -79,7 +79,7 @@ impl Changes {
         }
     }
 
-    /// The same for another worker, which leaves it to this one to bring the node's settings to the cluster.
+    /// A copy for another worker. Only the original proposes this node's settings to the cluster.
     pub(crate) fn for_another_worker(&self) -> Self {
         Self {
             setting: self.setting.clone(),
@@ -96,7 +96,7 @@ impl Changes {
         self.number
     }
 
-    /// Takes over the store's users, and returns the table in force. `None` if they cannot be read.
+    /// Adopts the store's users, and returns the effective table. `None` if they cannot be decoded.
     pub(crate) fn adopt(&mut self, users: &Users) -> Option<Arc<Table>> {
         let mut table = self.table.decode_next(&users.table)?;
         if let Some((change, hash)) = &self.setting {
@@ -116,13 +116,13 @@ impl Changes {
         Some(Arc::clone(&self.table))
     }
 
-    /// Takes a change whose passwords are hashed.
+    /// Queues a change whose passwords have been hashed.
     pub(crate) fn push(&mut self, wish: Wish) {
         self.waiting.push_back(wish);
     }
 
-    /// The next change for the store. `is_served` says whether a command's connection still is: it may have been ended
-    /// because its user was not to be let in.
+    /// The next change to hand to the store, if any. `is_served` says whether a command's connection is still open: it
+    /// may have been closed because its user lost access.
     pub(crate) fn next(
         &mut self,
         wall_ms: u64,
@@ -144,7 +144,8 @@ impl Changes {
             let change = self.number + 1;
             match self.table.changed(&wish.change, change, wall_ms) {
                 Err(error) => self.reply(&wish, Err(error.to_string())),
-                // Any other change that changes nothing may repeat one that is not in force everywhere yet.
+                // Only this no-op is skipped. Any other may be the retry of a change that has not reached all nodes
+                // yet.
                 Ok(table) if self.number == 0 && table == Table::default() => self.reply(&wish, Ok(0)),
                 Ok(mut table) => {
                     if dates_rules {
@@ -171,7 +172,7 @@ impl Changes {
         None
     }
 
-    /// The store has answered.
+    /// Handles the store's outcome for the change in progress.
     pub(crate) fn ended(&mut self, outcome: &ClientOutcome, now_us: u64) {
         let Some((wish, change, table, found)) = self.under_way.take() else {
             return;
@@ -204,7 +205,7 @@ impl Changes {
         );
     }
 
-    /// Answers the commands whose time is over.
+    /// Fails the commands whose deadline has passed.
     pub(crate) fn expire(&mut self, now_us: u64) {
         while let Some(at) = self.waiting.iter().position(|wish| wish.deadline_us <= now_us) {
             let id = self.waiting.remove(at).and_then(|wish| wish.id);

@@ -1,15 +1,16 @@
-//! Whose password is checked next.
+//! Schedules password checks, and rate-limits guessing.
 //!
-//! Hosts take turns, and one that has failed waits before its next turn. A password that was right is remembered, so that
-//! connections of applications wait for nothing. Whoever guesses could learn from that, by not waiting for the answer.
-//! So a guess keeps its place when its connection is gone, and a host with too many gets no login at all.
+//! Passwords are hashed one at a time. Hosts take turns, and a host pauses after a wrong password. Correct passwords
+//! are cached, so that an application's further connections do not wait. An attacker could exploit the cache by
+//! disconnecting whenever the answer is not immediate. So an attempt stays queued after its connection is gone, and a
+//! host with too many queued attempts cannot log in at all.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use quorate_acl::{Digest, SlowHash};
 use quorate_store::RequestId;
 
-/// Different guesses that may wait: of one host, and of all.
+/// The most distinct login attempts that may wait, per host and in total.
 const HOST_GUESSES_MAX: usize = 64;
 const GUESSES_MAX: usize = 4096;
 const PAUSE_US: u64 = 100_000;
@@ -17,7 +18,7 @@ const REMEMBERED_MAX: usize = 16_384;
 
 /// A user's name and a password.
 pub(crate) type Guess = (Vec<u8>, Digest);
-/// The same, with the [salt](quorate_acl::Table::salt) of a user from another cluster.
+/// [`Credentials`] with the [salt](quorate_acl::Table::salt) of a user that came from another cluster.
 pub(crate) type SaltedGuess = (Vec<u8>, Digest, Option<u128>);
 
 #[derive(PartialEq, Eq, Debug)]
@@ -29,7 +30,7 @@ pub(crate) enum Arrival {
 
 #[derive(Default)]
 struct Host {
-    /// Each with the logins that wait for it.
+    /// The queued credentials, each with the logins that wait for them.
     guesses: VecDeque<(SaltedGuess, Vec<RequestId>)>,
     due_us: u64,
 }
@@ -39,7 +40,7 @@ pub(crate) struct Logins {
     remembered: HashMap<SaltedGuess, SlowHash>,
     hosts: BTreeMap<String, Host>,
     waiting: usize,
-    /// The host whose first guess is being hashed.
+    /// The host whose first attempt is being hashed.
     busy: Option<String>,
 }
 
@@ -66,7 +67,7 @@ impl Logins {
         Arrival::Waits
     }
 
-    /// The guess to hash now.
+    /// The credentials to hash next, unless a hash is in progress or all hosts are pausing.
     pub(crate) fn next(&mut self, now_us: u64) -> Option<SaltedGuess> {
         if self.busy.is_some() {
             return None;
@@ -82,7 +83,8 @@ impl Logins {
         host.guesses.front().map(|(guess, _)| guess.clone())
     }
 
-    /// The hash of that guess is there. `accepts` is asked with the user's name. Returns the logins that waited.
+    /// Completes the attempt that was being hashed. `accepts` gets the user's name, and says whether the hash is right.
+    /// Returns the logins that waited.
     pub(crate) fn hashed(
         &mut self,
         hash: SlowHash,
@@ -110,7 +112,7 @@ impl Logins {
     }
 }
 
-/// A guess that was checked.
+/// The result of a password check.
 pub(crate) struct Checked {
     pub(crate) host: String,
     pub(crate) user: Vec<u8>,
@@ -138,7 +140,7 @@ mod tests {
         assert_eq!(logins.next(0), None, "one at a time");
         logins.hashed(HASH, |_| false, 0);
         assert_eq!(logins.next(PAUSE_US - 1), None);
-        // A pool of connections takes one hash.
+        // A whole connection pool needs only one hash.
         for id in 0..1000 {
             assert_eq!(logins.arrive("b", guess(0), RequestId(id), 1), Arrival::Waits);
         }

@@ -1,10 +1,9 @@
-//! What a node does for the logins and the `ACL` commands of its sessions.
+//! The node's part of logins and `ACL` commands. Password hashes are slow by design, so they run on another thread.
 //!
 //! | file | duty |
 //! | --- | --- |
-//! | `hasher` | the thread that computes slow hashes |
-//! | `logins` | whose password is checked next |
-//! | `changes` | the table in force, and changes on their way to the controller |
+//! | `logins` | schedules and rate-limits password checks |
+//! | `changes` | the effective table of users, and changes on their way to the controller |
 //! | `refusals` | `ACL LOG` |
 
 pub(crate) mod changes;
@@ -26,7 +25,7 @@ use self::refusals::Refusals;
 use crate::status::Counters;
 use crate::{AUDIT, is_told};
 
-/// A worker's users. Logins and changes both go through its thread for passwords.
+/// A worker's users. Logins and changes both have their passwords hashed on its `passwords` thread, one at a time.
 pub(crate) struct Users {
     hasher: Hasher,
     logins: Logins,
@@ -92,7 +91,7 @@ impl Users {
         self.hasher.begin(Job::Change(wish));
     }
 
-    /// Takes what the thread has finished, if anything. Returns the logins; changes wait for [`Users::next_change`].
+    /// Takes the finished hashes, if any. Returns the checked logins; changes are queued for [`Users::next_change`].
     pub(crate) fn take_hashes(&mut self, times: Times) -> Option<Vec<(SlowHash, Checked)>> {
         let first = self.hasher.completed()?;
         let mut logins = Vec::new();
@@ -142,7 +141,7 @@ impl Users {
         counters: &mut Counters,
     ) {
         let is_login = refusal.reason == "auth";
-        // A name that is none may be a password in the wrong place.
+        // An unknown name is not logged, because it may be a password typed into the wrong field.
         let user = self.changes.table().get(&refusal.user);
         let user = String::from_utf8_lossy(user.map_or(b"(unknown)", |user| user.name()));
         let times = self.refusals.add(refusal, wall_ms);

@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 use quorate_resp::client::Refusal;
 use quorate_resp::wire::Writer;
 
-/// As in Redis: so many are kept, and one that is like one of the newest few within a minute is only counted.
+/// As in Redis: this many entries are kept, and a refusal that repeats one of the newest few within a minute only
+/// increments its count.
 const KEPT: usize = 128;
 const COMPARED: usize = 10;
 const ALIKE_MS: u64 = 60_000;
@@ -27,7 +28,7 @@ struct Entry {
 }
 
 impl Refusals {
-    /// Returns how often it has happened.
+    /// Records a refusal. Returns how often it has occurred.
     pub(crate) fn add(&mut self, refusal: Refusal, wall_ms: u64) -> u64 {
         let is_alike = |entry: &Entry| {
             let other = &entry.refusal;

@@ -1,4 +1,4 @@
-//! What the clients of ordered key spaces ask.
+//! Typed requests on the ordered key spaces, as gRPC clients make them.
 
 use quorate_acl::User;
 use quorate_proto::ordered::{OrderedRead, OrderedWrite};
@@ -10,29 +10,29 @@ use super::rights::{judge_read, judge_write, may, may_change_safe_point, may_loo
 use crate::gate::Forbidden;
 use crate::outcome::{Failed, Fault};
 
-/// A typed request about ordered keys. It gets the store's answer as it is.
+/// A typed request about ordered keys. The store's answer is passed on unchanged.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Call {
-    /// Whether the caller may see where regions are. A key space that is named is made, unless it exists.
+    /// Checks that the caller may see where regions are. If a key space is named, it is created unless it exists.
     Locate(Option<KeySpace>),
     /// Reads keys.
     Read {
-        /// What.
+        /// The read.
         read: OrderedRead,
         /// Which replica may answer.
         from: ReadFrom,
-        /// In place of a longer answer it gets [`Done::TooLong`](crate::Done::TooLong).
+        /// A longer answer is replaced by [`Done::TooLong`](crate::Done::TooLong).
         bytes_max: Option<u32>,
     },
     /// Writes keys.
     Write(OrderedWrite),
-    /// So many timestamps for transactions. Answers the first.
+    /// Allocates this many consecutive transaction timestamps, and returns the first.
     Timestamps(u32),
     /// The controller's list of stores.
     Stores,
-    /// An id that is never given again.
+    /// Allocates a unique id.
     AllocateId,
-    /// The safe point.
+    /// Reads the safe point of MVCC garbage collection.
     SafePoint,
     /// Raises the safe point, or holds it back.
     ChangeSafePoint(SafePointCommand),
@@ -49,7 +49,7 @@ impl Call {
         }
     }
 
-    /// Refuses what is too large before it takes room in a log.
+    /// Checks the size limits, before the call can take up space in a Raft log.
     ///
     /// # Errors
     /// The limit that it exceeds.
@@ -62,7 +62,7 @@ impl Call {
         checked.map_err(|error| Fault::Refused.because(error.to_string()))
     }
 
-    /// What it asks of which shard.
+    /// The target shard and the request for the store. `None` if the store is not involved.
     pub(crate) fn into_body(self) -> Option<(Target, ForwardBody)> {
         let by_key = |body: ForwardBody| Some((Target::of_ordered(&body), body));
         let body = match self {

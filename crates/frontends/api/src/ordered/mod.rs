@@ -1,4 +1,4 @@
-//! Calls on ordered keys, and the rights that they need.
+//! Calls on ordered keys, and the permissions that they need.
 
 mod call;
 mod rights;

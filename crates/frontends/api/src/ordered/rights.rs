@@ -1,4 +1,5 @@
-//! Rules name Redis's commands, so a call on ordered keys is judged as `get`, `set` or `del` on its keys and its range.
+//! Permissions for ordered keys. ACL rules name Redis commands, so each call is checked as `get`, `set` or `del` on its
+//! keys and its range.
 
 use bytes::Bytes;
 use quorate_acl::{Denial, Request, Rights, User};
@@ -7,8 +8,8 @@ use quorate_proto::{ForwardBody, Op, Query};
 
 use crate::gate::{self, Forbidden};
 
-/// [`judge_read`] or [`judge_write`]. Any other read counts as one of timestamps, and any other write as a change of the
-/// safe point.
+/// Checks a request with [`judge_read`] or [`judge_write`]. Any other read is treated as a request for timestamps, and
+/// any other write as a change of the safe point.
 ///
 /// # Errors
 /// What the user's rules forbid.
@@ -29,7 +30,8 @@ pub fn judge_read(user: &User, read: &OrderedRead) -> Result<(), Forbidden> {
     may(user, "get", read.keys(), read.range())
 }
 
-/// Whether a user may make a write. Finishing another's transaction is a write too: the caller says how it has ended.
+/// Whether a user may make a write. Resolving another client's transaction is a write too, since the caller decides its
+/// outcome.
 ///
 /// # Errors
 /// What its rules forbid.
@@ -43,7 +45,7 @@ pub fn judge_write(user: &User, write: &OrderedWrite) -> Result<(), Forbidden> {
             .try_for_each(|(key, value)| on_key(value.is_none(), key)),
         Write::RawCompareAndSwap { key, value, .. } => on_all("get").and(on_key(value.is_none(), key)),
         Write::RawDeleteRange { .. } | Write::DestroyRange { .. } => on_all("del"),
-        // Whoever meets a lock may write a rollback at its primary key.
+        // A client that meets one of these locks may write a rollback at the primary key.
         Write::Prewrite(prewrite) => {
             on_key(false, &prewrite.primary)?;
             let mut mutations = prewrite.mutations.iter();
@@ -67,7 +69,7 @@ pub(super) fn may_look_up(user: &User) -> Result<(), Forbidden> {
     may(user, "set", [], None).or_else(|_| may(user, "get", [], None))
 }
 
-/// That removes versions of all keys.
+/// Raising the safe point removes old versions of all keys, so it needs `del` on the whole key space.
 pub(super) fn may_change_safe_point(user: &User) -> Result<(), Forbidden> {
     may(user, "del", [], Some(&KeyRange::default()))
 }

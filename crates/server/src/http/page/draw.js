@@ -102,7 +102,7 @@ function drawMoves({ told }) {
 
 function drawMap(cluster) {
   const { shards } = cluster;
-  // Gaps between the columns only where there is room for them.
+  // Gaps between the columns only if there is space for them.
   const width = shards.length > 128 ? 1 : 1 - shards.length / 450;
   const strip = (node) => {
     const paths = { follower: "", leader: "", warn: "", bad: "" };

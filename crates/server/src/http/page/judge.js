@@ -1,4 +1,4 @@
-// Joins what this node and the controller say, and judges it. A level is "good", "warn" or "bad".
+// Combines the reports of this node and of the controller, and rates the cluster's health as "good", "warn" or "bad".
 
 /** `told` is the controller's account, or null. Of connections and leaders this node's is newer. `registry` is the last
  * list of stores that the controller gave: the way to other nodes' pages is needed most when it is away. */
@@ -54,7 +54,7 @@ function surveyShards({ routes, status }, told, nodes) {
   return rows.map((known) => {
     const report = reported.get(known.id) ?? {};
     const { learners = [], pending = [], joint = [], bytes, "operations-per-second": load, "replicas-wanted": stated } = report;
-    // A replica here that is just coming or going knows neither the other members nor the leader.
+    // A local replica that is being added or removed knows neither the other members nor the leader.
     const row = { ...known, stores: report.stores ?? known.stores, leader: known.leader ?? (moving.has(known.id) ? report.leader : null) };
     const voters = row.stores.filter((id) => !learners.includes(id));
     const up = voters.filter(isUp).length;

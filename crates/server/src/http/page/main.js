@@ -1,4 +1,4 @@
-// Asks the node again and again, while the page can be seen.
+// Polls the node while the page is visible.
 
 const EVERY_MS = 2000;
 /** The controller's list of shards costs more the longer it is, so it is asked for less often. */
@@ -20,7 +20,7 @@ const request = (path) => fetch(new URL(path, location.origin + location.pathnam
 async function get(path) {
   const response = await request(path);
   if (response.ok) return response.json();
-  // Without a reason it is not the node that answers, but a proxy.
+  // An error without a reason comes from a proxy, not from the node.
   const { error } = await response.json().catch(() => ({}));
   throw Object.assign(new Error(error), { status: error && response.status });
 }
@@ -68,7 +68,7 @@ function draw() {
   if (!overview.status.node) return drawVerdict({ level: "warn", headline: "This node is starting" });
   cluster = survey(overview, told, registry);
   const judged = verdict(cluster, overview.status, controllerError);
-  // That all is well cannot be said before the controller has.
+  // The page cannot report that all is well before the controller has answered.
   if (told || judged.level !== "good") drawVerdict(judged);
   $("figures").hidden = false;
   drawTotals(cluster);
@@ -103,7 +103,7 @@ $("map").onclick = ({ target, clientX }) => {
   $("wanted").value = $("wanted").value === String(id) ? "" : (id ?? "");
   drawShards(cluster, shown);
 };
-// A tab in the background asks nothing, so it must not go on saying that all is well.
+// A background tab does not poll, so it must not keep showing that all is well.
 document.onvisibilitychange = () => {
   document.title = "Quorate";
   $("icon").href = "data:,";

@@ -1,4 +1,4 @@
-// Numbers as people read them, and elements from data.
+// Helpers that format numbers and build DOM elements.
 
 const NONE = "–";
 const count = (n) => (n == null ? NONE : Math.round(n).toLocaleString("en"));
