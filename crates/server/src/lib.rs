@@ -22,8 +22,8 @@
 //! | `grpc` | the ports and threads of the gRPC front end |
 //! | `connections` | client sockets with edge-triggered readiness |
 //! | `log_writer` | writes the Raft log, in the reactor or on a thread |
-//! | `pool` | the thread pool that the next three rows use |
-//! | `engine_worker` | makes the state engine durable |
+//! | `engine_worker` | makes the state engine durable, on a thread |
+//! | `pool` | the thread pool that `jobs`, `scripts` and `users` use |
 //! | `jobs`, `scripts` | runs the store's long or disk-bound jobs; runs Lua scripts |
 //! | `users` | hashes passwords, and submits changes of users to the store |
 //! | `node_command` | `QUORATE` commands about the node itself |
@@ -60,11 +60,12 @@ mod exposure;
 mod grpc;
 mod held_store;
 mod http;
-mod job_threads;
+mod jobs;
 mod log_writer;
 mod memory;
 mod new_store;
 mod node_command;
+mod pool;
 mod post;
 mod process;
 mod publish;
@@ -72,7 +73,7 @@ mod rates;
 mod reactor;
 mod remembered;
 mod run;
-mod script_workers;
+mod scripts;
 mod serving;
 mod start;
 mod users;

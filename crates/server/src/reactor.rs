@@ -55,11 +55,11 @@ use crate::calls::Calls;
 use crate::config::{HostPort, ServerConfig};
 use crate::connections::{Connections, PLACES};
 use crate::grpc::MapKeeper;
-use crate::job_threads::{Ended, Jobs};
+use crate::jobs::{Ended, Jobs};
 use crate::post::{Look, Post};
 use crate::publish::{Publisher, Sources};
 use crate::run::RunError;
-use crate::script_workers::ScriptWorkers;
+use crate::scripts::Scripts;
 use crate::status::{Counters, Shared};
 use crate::users::Users;
 use crate::view::ViewKeeper;
@@ -96,7 +96,7 @@ pub(crate) struct Parts {
     pub(crate) store: Store,
     pub(crate) disk: Disk,
     pub(crate) jobs: Jobs,
-    pub(crate) scripts: ScriptWorkers,
+    pub(crate) scripts: Scripts,
     pub(crate) shared: Arc<Shared>,
     pub(crate) shutdown: Arc<AtomicBool>,
     pub(crate) view: ViewKeeper,
@@ -116,7 +116,7 @@ pub(crate) struct Reactor {
     store: Store,
     disk: Disk,
     jobs: Jobs,
-    scripts: ScriptWorkers,
+    scripts: Scripts,
     links: Option<Links>,
     worker_links: WorkerLinks,
     company: Company,

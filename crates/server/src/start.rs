@@ -16,12 +16,12 @@ use crate::calls::Calls;
 use crate::certificates::Certificates;
 use crate::config::{LogSync, ServerConfig};
 use crate::engine_worker::EngineWorker;
-use crate::job_threads::{JobThreads, Jobs};
+use crate::jobs::{JobPools, Jobs};
 use crate::log_writer::LogWriter;
 use crate::post::Post;
 use crate::reactor::{self, Disk, FIRST_PEER_TOKEN, FIRST_WORKER_LINK_TOKEN, Links, Parts, Ports, WAKE};
 use crate::run::{Opened, RunError, random_u128};
-use crate::script_workers::{ScriptThreads, ScriptWorkers};
+use crate::scripts::{ScriptPool, Scripts};
 use crate::status::Shared;
 use crate::users::Users;
 use crate::users::changes::Changes;
@@ -95,8 +95,8 @@ impl Node {
         let view = ViewKeeper::new(config, self.book.peers(), &stores[0]);
         let mut changes = Changes::new(config, identity.cluster.0);
         let post = Arc::new(Post::new(wakers.clone()));
-        let script_threads = ScriptThreads::new(config);
-        let job_threads = JobThreads::new();
+        let script_pool = ScriptPool::new(config);
+        let job_pools = JobPools::new();
         let mut workers = Vec::new();
         let inputs = polls.into_iter().zip(wakers).zip(calls);
         for ((mut store, log), ((poll, waker), calls)) in stores.into_iter().zip(logs).zip(inputs) {
@@ -128,8 +128,8 @@ impl Node {
                 grpc_map: None,
                 users,
                 disk: Disk::new(log, engine),
-                jobs: Jobs::new(Arc::clone(&job_threads), wake.clone()),
-                scripts: ScriptWorkers::new(Arc::clone(&script_threads), wake),
+                jobs: Jobs::new(Arc::clone(&job_pools), wake.clone()),
+                scripts: Scripts::new(Arc::clone(&script_pool), wake),
                 view: view.for_worker(&store, random_u128()?),
                 store,
                 shared: Arc::clone(&shared),

@@ -6,13 +6,14 @@ use std::io::Write as _;
 use mio::net::TcpStream;
 use quorate_resp::client::{ClientContext, ClientSession, NodeCommand, Totals};
 use quorate_resp::wire::{RespValue, Writer};
-use quorate_store::{ClientOutcome, ReplicaStatus, RequestId, worker_of};
+use quorate_store::{ClientOutcome, JobKind, ReplicaStatus, RequestId, worker_of};
 use quorate_tls::Stream;
 
 use super::Reactor;
 use super::client_lists::first_client_id;
 use super::slice::Slice;
 use crate::calls;
+use crate::jobs::Ended;
 use crate::node_command;
 use crate::node_command::Question;
 use crate::post::Assigned;
@@ -166,10 +167,10 @@ impl Reactor {
             Ok(Question::Digest(shard)) => {
                 self.on_worker(worker_of(shard, self.worker().count), move |worker| {
                     let digest = worker.store.digest_later(shard);
-                    let reply = move || Ok(node_command::digest(shard, digest()?));
+                    let reply = move || digest().map(|found| node_command::digest(shard, found));
                     worker
                         .jobs
-                        .begin_reply(id, reply)
+                        .begin_own(JobKind::Long, move || Ended::Reply(id, reply()))
                         .map_err(RunError::os("starting a thread for jobs"))
                 })
             }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use mio::event::Event;
 use quorate_proto::{CLUSTER_VERSION_MIN, ClientsMessage, Outcome, PeerMessage, Response};
 use quorate_storage::StoreId;
-use quorate_store::{BULK_ANSWER_BYTES_MIN, Input};
+use quorate_store::{BULK_ANSWER_BYTES_MIN, Input, JobKind};
 use quorate_tls::node::NodeTls;
 use quorate_transport::{Channel, Circuits, PeerEvent, Peers, WorkerLink};
 
@@ -15,7 +15,7 @@ use super::settings::Comparison;
 use crate::address_book::AddressBook;
 use crate::agreement::Told;
 use crate::config::ServerConfig;
-use crate::job_threads::Ended;
+use crate::jobs::Ended;
 use crate::run::RunError;
 use crate::view::ViewKeeper;
 
@@ -133,7 +133,9 @@ impl Reactor {
                     links.unbound.entry(store).or_default();
                     let mut durability = self.store.engine().durability();
                     self.jobs
-                        .begin_wait(move || Ended::Bound(store, durability.make_durable()))
+                        .begin_own(JobKind::Short, move || {
+                            Ended::Bound(store, durability.make_durable())
+                        })
                         .map_err(RunError::os("starting a thread for jobs"))?;
                 }
                 PeerEvent::Refused {

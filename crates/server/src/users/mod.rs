@@ -7,7 +7,6 @@
 //! | `refusals` | `ACL LOG` |
 
 pub(crate) mod changes;
-mod hasher;
 pub(crate) mod logins;
 pub(crate) mod refusals;
 
@@ -19,15 +18,24 @@ use quorate_resp::client::Refusal;
 use quorate_store::{ClientOutcome, Input, RequestId, Times};
 
 use self::changes::{Changed, Changes, Wish};
-use self::hasher::{Hashed, Hasher, Job};
+
 use self::logins::{Arrival, Checked, Logins, SaltedGuess};
 use self::refusals::Refusals;
+use crate::pool::{Inbox, Pool};
 use crate::status::Counters;
 use crate::{AUDIT, is_told};
 
+enum Hashed {
+    Login(SlowHash),
+    Change(Wish),
+}
+
 /// A worker's users. Logins and changes both have their passwords hashed on its `passwords` thread, one at a time.
 pub(crate) struct Users {
-    hasher: Hasher,
+    /// The cluster's id, which salts the hashes.
+    cluster: u128,
+    hasher: Pool<Hashed>,
+    hashed: Arc<Inbox<Hashed>>,
     logins: Logins,
     changes: Changes,
     refusals: Refusals,
@@ -38,10 +46,12 @@ impl Users {
     pub(crate) fn spawn(
         changes: Changes,
         cluster: u128,
-        wake: impl Fn() + Send + 'static,
+        wake: impl Fn() + Send + Sync + 'static,
     ) -> io::Result<Self> {
         Ok(Self {
-            hasher: Hasher::spawn(cluster, wake)?,
+            cluster,
+            hasher: Pool::single("passwords")?,
+            hashed: Inbox::new(wake),
             logins: Logins::default(),
             changes,
             refusals: Refusals::default(),
@@ -82,20 +92,33 @@ impl Users {
     }
 
     fn hash_next_login(&mut self, now_us: u64) {
-        if let Some(guess) = self.logins.next(now_us) {
-            self.hasher.begin(Job::Login(guess));
+        if let Some((user, password, salt)) = self.logins.next(now_us) {
+            let salt = salt.unwrap_or(self.cluster);
+            self.hash(move || Hashed::Login(SlowHash::of(salt, &user, password)));
         }
     }
 
-    pub(crate) fn begin_change(&self, wish: Wish) {
-        self.hasher.begin(Job::Change(wish));
+    pub(crate) fn begin_change(&self, mut wish: Wish) {
+        let cluster = self.cluster;
+        self.hash(move || {
+            if let Some(rules) = wish.change.rules_mut() {
+                let salt = rules.salt.unwrap_or(cluster);
+                rules.hash(|user, password| SlowHash::of(salt, user, password));
+            }
+            Hashed::Change(wish)
+        });
+    }
+
+    fn hash(&self, task: impl FnOnce() -> Hashed + Send + 'static) {
+        let submitted = self.hasher.submit(&self.hashed, [|_: &mut ()| task()]);
+        submitted.expect("the pool's thread is running");
     }
 
     /// Takes the finished hashes, if any. Returns the checked logins; changes are queued for [`Users::next_change`].
     pub(crate) fn take_hashes(&mut self, times: Times) -> Option<Vec<(SlowHash, Checked)>> {
-        let first = self.hasher.completed()?;
+        let all = Some(self.hashed.take()).filter(|all| !all.is_empty())?;
         let mut logins = Vec::new();
-        for hashed in std::iter::successors(Some(first), |_| self.hasher.completed()) {
+        for hashed in all {
             match hashed {
                 Hashed::Change(wish) => self.changes.push(wish),
                 Hashed::Login(hash) => {

@@ -1,13 +1,14 @@
-//! The threads that run scripts, so that a long one holds up nothing but the writes of its shard.
+//! Runs Lua scripts on a thread pool, so that a slow script delays only the writes of its own shard.
+//!
+//! The store hands out a *round*: a snapshot of one shard, and a batch of its writes that contains scripts. A thread runs
+//! the round in its own interpreter and returns the scripts' effects, which the leader then replicates. This module
+//! enforces the limits on a script's time and memory. The coordinator of cross-shard transactions runs its passes as
+//! rounds too.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::VecDeque;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use quorate_acl::Table;
@@ -20,76 +21,44 @@ use quorate_store::{Round, Rounded, Store, StoreError, Times};
 
 use crate::config::ServerConfig;
 use crate::memory;
+use crate::pool::{Inbox, Options, Pool};
 
-/// So many shards of a node can run scripts at once. A thread is started when all others are busy.
+/// How many shards of a node can run scripts at once. The threads never time out, so they keep their compiled scripts.
 const THREADS_MAX: usize = 16;
 
-/// Scripts nest calls, and so do the libraries that they use.
+/// Large, because scripts and their libraries can recurse deeply.
 const STACK_BYTES: usize = 16 << 20;
 
-/// No further script of a round begins after this time.
+/// A round starts no further script after this long.
 const ROUND: Duration = Duration::from_millis(10);
 
-/// So much of a round's effects needs no share of the pool, so large scripts cannot starve small ones.
+/// This much of a round's effects is not charged to the node's limit, so that large scripts cannot starve small ones.
 const FREE_EFFECTS_BYTES: usize = 2 << 20;
 
 const NO_ROOM: &[u8] =
     b"ERR what the scripts on this node write, publish and reply needs too much memory together, \
     so this one was cut off; it has changed nothing";
 
-/// A round that has ended, and the memory of its effects.
+/// The result of a round, and the memory that its effects have reserved.
 type Ended = (Rounded, Share);
-
-/// Takes a round that has ended back to the worker that began it.
-type Deliver = Arc<dyn Fn(Ended) + Send + Sync>;
-
-/// A round, and the users by which its scripts' commands are judged.
-type Job = (Round, Arc<Table>, Deliver);
 
 #[derive(Clone)]
 struct Limits {
     time: Duration,
     memory_bytes: usize,
+    /// The memory for all running scripts of the node.
     pool: MemoryPool,
+    /// The memory for all effects that are not applied yet.
     effects: MemoryPool,
 }
 
-/// The threads of a node. All its workers share them.
-pub(crate) struct ScriptThreads {
+/// The script threads of a node, which all workers share.
+pub(crate) struct ScriptPool {
     limits: Limits,
-    roster: Arc<Mutex<Roster>>,
+    threads: Pool<Ended, Option<ScriptRunner>>,
 }
 
-/// Invariant: no job waits while a thread is idle.
-#[derive(Default)]
-struct Roster {
-    threads: Vec<(Sender<Job>, JoinHandle<()>)>,
-    /// The last one has worked last, so it has most scripts compiled.
-    idle: Vec<usize>,
-    waiting: VecDeque<Job>,
-}
-
-impl Roster {
-    fn lock(roster: &Mutex<Self>) -> MutexGuard<'_, Self> {
-        roster.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn set_idle(&mut self, thread: usize) {
-        self.idle.push(thread);
-        self.hand_out();
-    }
-
-    fn hand_out(&mut self) {
-        if let Some(thread) = self.idle.pop_if(|_| !self.waiting.is_empty())
-            && let Some(job) = self.waiting.pop_front()
-        {
-            // A thread ends only by a panic, which ends the process.
-            let _ = self.threads[thread].0.send(job);
-        }
-    }
-}
-
-impl ScriptThreads {
+impl ScriptPool {
     pub(crate) fn new(config: &ServerConfig) -> Arc<Self> {
         let share = usize::try_from(memory::for_scripts()).unwrap_or(usize::MAX);
         Arc::new(Self {
@@ -99,104 +68,46 @@ impl ScriptThreads {
                 pool: MemoryPool::new(share.max(config.script_memory_bytes)),
                 effects: MemoryPool::new(usize::try_from(memory::for_effects()).unwrap_or(usize::MAX)),
             },
-            roster: Arc::default(),
+            threads: Pool::new(Options {
+                stack_bytes: Some(STACK_BYTES),
+                ..Options::new("scripts", THREADS_MAX)
+            }),
         })
     }
-
-    fn begin(&self, job: Job) -> std::io::Result<()> {
-        let mut roster = Roster::lock(&self.roster);
-        if roster.idle.is_empty()
-            && roster.threads.len() < THREADS_MAX
-            && let Err(error) = self.spawn(&mut roster)
-            && roster.threads.is_empty()
-        {
-            return Err(error);
-        }
-        roster.waiting.push_back(job);
-        roster.hand_out();
-        Ok(())
-    }
-
-    fn spawn(&self, roster: &mut Roster) -> std::io::Result<()> {
-        let (work, inbox) = channel::<Job>();
-        let (at, limits) = (roster.threads.len(), self.limits.clone());
-        let shared = Arc::clone(&self.roster);
-        let builder = std::thread::Builder::new()
-            .name("scripts".into())
-            .stack_size(STACK_BYTES);
-        let thread = builder.spawn(move || {
-            let mut worker = Worker::new(limits);
-            for (round, users, deliver) in inbox {
-                (worker.users, worker.round_began) = (users, Instant::now());
-                worker.stop.is_killed.replace(round.is_killed());
-                // The scripts of a transaction share one limit, since nothing can come between them.
-                worker
-                    .stop
-                    .deadline
-                    .set(worker.round_began + ROUND + worker.limits.time);
-                worker
-                    .interpreter
-                    .report_version(RedisVersion::of(round.cluster_version()));
-                // The panics of requests end within the round. Any other ends the node, or the shard would wait for its round for ever.
-                let ran = catch_unwind(AssertUnwindSafe(|| round.run(&mut worker)));
-                let rounded = ran.unwrap_or_else(|_| std::process::abort());
-                // First, so that the shard's next round finds this thread.
-                Roster::lock(&shared).set_idle(at);
-                deliver((rounded, worker.end_round()));
-            }
-        })?;
-        roster.threads.push((work, thread));
-        roster.set_idle(at);
-        Ok(())
-    }
 }
 
-impl Drop for ScriptThreads {
-    /// Waits for the threads, which may hold a view of the engine.
-    fn drop(&mut self) {
-        let roster = std::mem::take(&mut *Roster::lock(&self.roster));
-        for (work, thread) in roster.threads {
-            drop(work);
-            // A panic of the thread has been printed already.
-            let _ = thread.join();
-        }
-    }
-}
-
-/// One worker's way to the threads and back.
-pub(crate) struct ScriptWorkers {
-    threads: Arc<ScriptThreads>,
-    deliver: Deliver,
-    done: Receiver<Ended>,
-    /// The memory of effects, each with the index of its last entry.
+/// One worker's access to the script threads.
+pub(crate) struct Scripts {
+    pool: Arc<ScriptPool>,
+    inbox: Arc<Inbox<Ended>>,
+    /// The memory reserved for effects that are proposed but not applied, each with the index of its last entry.
     unapplied: Vec<(ShardId, u64, Share)>,
 }
 
-impl ScriptWorkers {
-    /// `wake` is called after each round.
-    pub(crate) fn new(threads: Arc<ScriptThreads>, wake: impl Fn() + Send + Sync + 'static) -> Self {
-        let (outbox, done) = channel();
-        let deliver = Arc::new(move |ended: Ended| {
-            if outbox.send(ended).is_ok() {
-                wake();
-            }
-        });
+impl Scripts {
+    /// `wake` is called when there is something for [`Scripts::take_completed`].
+    pub(crate) fn new(pool: Arc<ScriptPool>, wake: impl Fn() + Send + Sync + 'static) -> Self {
         Self {
-            threads,
-            deliver,
-            done,
+            pool,
+            inbox: Inbox::new(wake),
             unapplied: Vec::new(),
         }
     }
 
-    /// Has a round run. Fails only if there is no thread and none can be started.
+    /// Starts a round, whose commands are checked against `users`. Fails only if there is no thread and none can be started.
     pub(crate) fn begin(&self, round: Round, users: Arc<Table>) -> std::io::Result<()> {
-        self.threads.begin((round, users, Arc::clone(&self.deliver)))
+        let limits = self.pool.limits.clone();
+        let task = move |runner: &mut Option<ScriptRunner>| {
+            runner
+                .get_or_insert_with(|| ScriptRunner::new(limits))
+                .run_round(round, users)
+        };
+        self.pool.threads.submit(&self.inbox, [task])
     }
 
-    /// Gives the store the rounds that have ended.
+    /// Hands the finished rounds to the store.
     pub(crate) fn take_completed(&mut self, store: &mut Store, times: Times) -> Result<(), StoreError> {
-        for (rounded, share) in self.done.try_iter() {
+        for (rounded, share) in self.inbox.take() {
             let shard = rounded.shard();
             store.round_ended(times, rounded)?;
             if !share.is_empty()
@@ -208,7 +119,7 @@ impl ScriptWorkers {
         Ok(())
     }
 
-    /// Gives back the memory of effects that are applied, or gone from the log.
+    /// Releases the memory of effects that have been applied, or truncated from the log.
     #[inline]
     pub(crate) fn release_applied(&mut self, store: &Store) {
         if !self.unapplied.is_empty() {
@@ -221,7 +132,7 @@ impl ScriptWorkers {
     }
 }
 
-/// When the script that runs must stop.
+/// The conditions that abort the running script: its deadline, and SCRIPT KILL.
 struct Stop {
     deadline: Cell<Instant>,
     is_killed: RefCell<Arc<AtomicBool>>,
@@ -237,18 +148,19 @@ impl Stop {
     }
 }
 
-struct Worker {
+/// The interpreter of one thread, and the state of its current round.
+struct ScriptRunner {
     interpreter: Interpreter,
     limits: Limits,
     stop: Rc<Stop>,
     users: Arc<Table>,
     round_began: Instant,
-    /// What the scripts of the round have written, published and replied so far.
+    /// The size of what the round's scripts have written, published and replied so far.
     effects_bytes: usize,
     share: Share,
 }
 
-impl Worker {
+impl ScriptRunner {
     fn new(limits: Limits) -> Self {
         let stop = Rc::new(Stop {
             deadline: Cell::new(Instant::now()),
@@ -265,6 +177,19 @@ impl Worker {
             users: Arc::default(),
             round_began: Instant::now(),
         }
+    }
+
+    /// A panic in one request is contained by the round. Any other panic reaches the pool, which aborts the process.
+    fn run_round(&mut self, round: Round, users: Arc<Table>) -> Ended {
+        (self.users, self.round_began) = (users, Instant::now());
+        self.stop.is_killed.replace(round.is_killed());
+        // One deadline for the whole round: the scripts of a transaction cannot be separated, so they share a limit.
+        self.stop
+            .deadline
+            .set(self.round_began + ROUND + self.limits.time);
+        self.interpreter
+            .report_version(RedisVersion::of(round.cluster_version()));
+        (round.run(self), self.end_round())
     }
 
     fn end_round(&mut self) -> Share {
@@ -305,7 +230,7 @@ impl Worker {
     }
 }
 
-impl Runner for Worker {
+impl Runner for ScriptRunner {
     fn compile(&mut self, digest: &[u8], source: &[u8]) -> Result<(), Vec<u8>> {
         self.interpreter.load(digest, source).map(drop)
     }
@@ -352,7 +277,7 @@ impl Runner for Worker {
             );
             has_room.get()
         };
-        // The interpreter looks at the time by instructions, and one of them may be a slow command.
+        // The interpreter checks the time only every so many instructions, and each of them may be a slow command.
         let mut command = |args| {
             if stop.is_due() {
                 None
@@ -390,15 +315,15 @@ mod tests {
 
     use super::*;
 
-    /// Runs a round of one script. Returns its share, unless it has found no room.
+    /// Runs a round of one script. Returns its reservation, or `None` if it exceeded the memory for effects.
     fn run(effects: &MemoryPool, source: &'static str) -> Option<Share> {
-        let mut worker = Worker::new(Limits {
+        let mut runner = ScriptRunner::new(Limits {
             time: Duration::from_secs(600),
             memory_bytes: 64 << 20,
             pool: MemoryPool::new(64 << 20),
             effects: effects.clone(),
         });
-        worker.stop.deadline.set(Instant::now() + worker.limits.time);
+        runner.stop.deadline.set(Instant::now() + runner.limits.time);
         let call = ScriptCall {
             caller: &"\0default".into(),
             source: Some(&source.into()),
@@ -424,8 +349,8 @@ mod tests {
             receivers: &|_, _| 0,
         };
         let engine = ModelEngine::open(&ModelDisk::new()).unwrap();
-        let ran = scripts::run(&Txn::new(&engine), setting, (1, 0), &run, &mut worker).unwrap();
-        (ran != Some(scripts::nothing(0, NO_ROOM))).then(|| worker.end_round())
+        let ran = scripts::run(&Txn::new(&engine), setting, (1, 0), &run, &mut runner).unwrap();
+        (ran != Some(scripts::nothing(0, NO_ROOM))).then(|| runner.end_round())
     }
 
     #[test]
