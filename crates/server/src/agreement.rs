@@ -34,9 +34,9 @@ const FAULTS: [(&str, &str); 5] = [
 /// The settings that a node announces, as `key=value` pairs separated by commas. A key that one side lacks is not
 /// compared.
 #[derive(Clone, Debug)]
-pub(crate) struct Told(pub(crate) String);
+pub(crate) struct AnnouncedSettings(pub(crate) String);
 
-impl Told {
+impl AnnouncedSettings {
     /// The settings that this node announces. `redis_mode` is left out while the node does not know how its cluster
     /// numbers the databases.
     pub(crate) fn of(settings: &ServerConfig, knows_numbering: bool) -> Self {
@@ -89,13 +89,16 @@ impl Told {
 
 /// Lists the differences between this node and its peers. Nodes that are connected to the same stores produce identical
 /// lines, so tools can merge them.
-pub(crate) fn compare(own: (&StoreId, &Told), peers: &BTreeMap<StoreId, Told>) -> Findings {
+pub(crate) fn compare(
+    own: (&StoreId, &AnnouncedSettings),
+    peers: &BTreeMap<StoreId, AnnouncedSettings>,
+) -> Findings {
     let all: BTreeMap<_, _> = peers.iter().chain([own]).collect();
     let mut findings = Findings::default();
     for (key, _) in own.1.pairs().filter(|(key, _)| !key.starts_with(GRPC)) {
         let mut sides = BTreeMap::<&str, Vec<String>>::new();
-        for (store, told) in &all {
-            if let Some(value) = told.get(key) {
+        for (store, announced) in &all {
+            if let Some(value) = announced.get(key) {
                 sides.entry(value).or_default().push(store.to_string());
             }
         }

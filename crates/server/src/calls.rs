@@ -25,8 +25,8 @@ use quorate_api::{Failed, Fault, Outcome, Request};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 
-pub(crate) use self::worker::{Calls, FIRST_ID, Scene, Step, worker_of};
-use crate::users::logins::Guess;
+pub(crate) use self::worker::{CallContext, Calls, FIRST_ID, Step, worker_of};
+use crate::users::logins::Credentials;
 
 /// The client on whose behalf a call is made. The worker authenticates and authorizes it.
 #[derive(Clone)]
@@ -39,7 +39,7 @@ pub(crate) struct Caller {
 /// How a caller authenticates.
 #[derive(Clone)]
 pub(crate) enum Proof {
-    Password(Guess),
+    Password(Credentials),
     /// The name in a client certificate that TLS has verified against the clients' CA.
     Certificate(Arc<str>),
 }
@@ -49,12 +49,12 @@ struct Call {
     caller: Caller,
     requests: VecDeque<Request>,
     outcomes: mpsc::Sender<Outcome>,
-    _place: Arc<OwnedSemaphorePermit>,
+    _permit: Arc<OwnedSemaphorePermit>,
 }
 
 /// The sending end of a worker's [`Calls`].
 #[derive(Clone)]
-pub(crate) struct Inlet {
+pub(crate) struct CallSender {
     /// Bounded by the permits of the dispatchers.
     queue: Sender<Call>,
     waker: Arc<Waker>,
@@ -62,7 +62,7 @@ pub(crate) struct Inlet {
     is_woken: Arc<AtomicBool>,
 }
 
-impl Inlet {
+impl CallSender {
     fn wake(&self) {
         if !self.is_woken.swap(true, Ordering::AcqRel) {
             // If this fails, the call ends at its caller's time limit.
@@ -72,22 +72,22 @@ impl Inlet {
 }
 
 /// Distributes a front end's calls over the workers, round robin.
-pub(crate) struct Line {
-    workers: Vec<Inlet>,
+pub(crate) struct Dispatcher {
+    workers: Vec<CallSender>,
     calls: AtomicUsize,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     /// How long a caller waits for a permit, and for each outcome.
-    patience: Duration,
+    wait_max: Duration,
 }
 
-impl Line {
-    pub(crate) fn new(workers: Vec<Inlet>, places: usize, patience: Duration) -> Self {
+impl Dispatcher {
+    pub(crate) fn new(workers: Vec<CallSender>, permits: usize, wait_max: Duration) -> Self {
         assert!(!workers.is_empty(), "a node has a worker");
         Self {
             workers,
             calls: AtomicUsize::new(0),
-            places: Arc::new(Semaphore::new(places)),
-            patience,
+            permits: Arc::new(Semaphore::new(permits)),
+            wait_max,
         }
     }
 
@@ -99,16 +99,16 @@ impl Line {
     /// Starts a call with several requests. Each is authorized when it starts, and starts even if the previous one
     /// failed.
     pub(crate) async fn stream(&self, caller: Caller, requests: Vec<Request>) -> Result<Outcomes, Failed> {
-        let Ok(Ok(place)) = timeout(self.patience, Arc::clone(&self.places).acquire_owned()).await else {
+        let Ok(Ok(permit)) = timeout(self.wait_max, Arc::clone(&self.permits).acquire_owned()).await else {
             return Err(Fault::Unavailable.because("BUSY too many requests under way; nothing was done"));
         };
         let worker = self.workers[self.calls.fetch_add(1, Ordering::Relaxed) % self.workers.len()].clone();
-        let (place, left, (outcomes, from_worker)) = (Arc::new(place), requests.len(), mpsc::channel(1));
+        let (permit, left, (outcomes, from_worker)) = (Arc::new(permit), requests.len(), mpsc::channel(1));
         let call = Call {
             caller,
             requests: requests.into(),
             outcomes,
-            _place: Arc::clone(&place),
+            _permit: Arc::clone(&permit),
         };
         if worker.queue.send(call).is_err() {
             return Err(Fault::Unavailable.because("NOTAPPLIED the node is shutting down; nothing was done"));
@@ -118,19 +118,19 @@ impl Line {
             worker,
             from_worker,
             left,
-            patience: self.patience,
-            _place: place,
+            wait_max: self.wait_max,
+            _permit: permit,
         })
     }
 }
 
 /// The caller's end of a call. Dropping it cancels the call.
 pub(crate) struct Outcomes {
-    worker: Inlet,
+    worker: CallSender,
     from_worker: mpsc::Receiver<Outcome>,
     left: usize,
-    patience: Duration,
-    _place: Arc<OwnedSemaphorePermit>,
+    wait_max: Duration,
+    _permit: Arc<OwnedSemaphorePermit>,
 }
 
 impl Outcomes {
@@ -143,7 +143,7 @@ impl Outcomes {
     }
 
     async fn take(&mut self) -> Outcome {
-        let why = match timeout(self.patience, self.from_worker.recv()).await {
+        let why = match timeout(self.wait_max, self.from_worker.recv()).await {
             Ok(Some(outcome)) => {
                 self.left -= 1;
                 if self.left > 0 {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_tls::node::{NodeFiles, NodeTls};
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Certificates(Mutex<NodeTls>);
@@ -35,9 +35,9 @@ impl Certificates {
 
 /// Polls the files until the node stops.
 fn watch(certificates: &Weak<Certificates>, files: &NodeFiles, mut loaded: Vec<u8>) {
-    let mut told = String::new();
+    let mut logged = String::new();
     loop {
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
         let Some(certificates) = certificates.upgrade() else {
             return;
         };
@@ -48,14 +48,15 @@ fn watch(certificates: &Weak<Certificates>, files: &NodeFiles, mut loaded: Vec<u
         match files.load() {
             Ok(tls) => {
                 *certificates.lock() = tls;
-                (loaded, told) = (found, String::new());
-                tracing::info!("certificates read again");
+                (loaded, logged) = (found, String::new());
+                tracing::info!("certificates reloaded");
             }
-            Err(error) if error.to_string() == told => {}
+            Err(error) if error.to_string() == logged => {}
             // For example, the certificate has been replaced but its key has not yet.
             Err(error) => {
-                tracing::warn!(%error, "changed certificates cannot be used; the earlier ones stay");
-                told = error.to_string();
+                tracing::warn!(%error, "changed certificates cannot be loaded, so the earlier ones stay in use; check the certificate and \
+                 key files");
+                logged = error.to_string();
             }
         }
     }

@@ -14,7 +14,7 @@
 
 mod drain;
 mod stall;
-mod strangers;
+mod unauthenticated;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read, Write};
@@ -28,7 +28,7 @@ use quorate_resp::client::{ClientSession, Numbering, Output};
 use quorate_store::{RouteMode, Worker};
 use quorate_tls::Stream;
 
-use crate::post::Tally;
+use crate::mailboxes::Tally;
 use stall::Stall;
 
 /// Bytes that one read asks for.
@@ -366,7 +366,7 @@ impl Connections {
         };
         let shakes_hands = connection.socket.may_shake_hands();
         self.handshakes += usize::from(shakes_hands);
-        if shakes_hands && self.handshakes > strangers::HANDSHAKES_PER_TURN {
+        if shakes_hands && self.handshakes > unauthenticated::HANDSHAKES_PER_TURN {
             self.queue(at);
             return false;
         }

@@ -37,23 +37,23 @@ pub(crate) fn raise() {
     };
     if let Err(error) = setrlimit(Resource::Nofile, raised) {
         let error = io::Error::from(error);
-        tracing::warn!(%error, "the limit of open files cannot be raised");
+        tracing::warn!(%error, "cannot raise the open file limit; raise it before the start (ulimit -n, LimitNOFILE)");
     }
 }
 
 /// How many of the `wanted` clients the limit allows, given a log with this many segments.
 pub(crate) fn clients_max(wanted: usize, segments: u64) -> usize {
     let limit = getrlimit(Resource::Nofile).current;
-    let room = limit.map_or(usize::MAX, |limit| room(limit, segments));
-    if room < wanted {
+    let spare = limit.map_or(usize::MAX, |limit| spare_for_clients(limit, segments));
+    if spare < wanted {
         tracing::warn!(
             open_files_max = limit,
             connections_max = wanted,
-            clients = room,
+            clients = spare,
             "the limit of open files leaves room for fewer clients than connections_max; raise it (ulimit -Hn, LimitNOFILE)"
         );
     }
-    room.min(wanted)
+    spare.min(wanted)
 }
 
 /// How many tables the engine keeps open: an eighth of the limit, or fewer if `clients` need the descriptors.
@@ -71,7 +71,7 @@ fn tables(limit: u64, clients: u64) -> u64 {
 }
 
 /// Descriptors that are left for clients. Under a low limit the node takes only half for itself.
-fn room(limit: u64, segments: u64) -> usize {
+fn spare_for_clients(limit: u64, segments: u64) -> usize {
     usize::try_from(limit - (OWN + segments).min(limit.div_ceil(2))).unwrap_or(usize::MAX)
 }
 
@@ -96,10 +96,10 @@ mod tests {
 
     #[test]
     fn clients_leave_the_node_what_it_needs() {
-        assert_eq!(room(524_288, 48), 524_288 - 1024 - 48);
-        assert_eq!(room(4096, 48), 4096 - 1024 - 48);
-        assert_eq!(room(1024, 48), 512);
-        assert_eq!(room(256, 4000), 128);
-        assert_eq!(room(1, 0), 0);
+        assert_eq!(spare_for_clients(524_288, 48), 524_288 - 1024 - 48);
+        assert_eq!(spare_for_clients(4096, 48), 4096 - 1024 - 48);
+        assert_eq!(spare_for_clients(1024, 48), 512);
+        assert_eq!(spare_for_clients(256, 4000), 128);
+        assert_eq!(spare_for_clients(1, 0), 0);
     }
 }

@@ -1,4 +1,7 @@
-//! Makes the state engine durable, on a thread of its own. Log GC may then free what the engine has.
+//! Flushes the state engine on a thread of its own.
+//!
+//! Applied entries are written to the engine without a sync. Once a flush has made them durable, the store may remove them
+//! from the Raft log (log GC).
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
@@ -23,7 +26,7 @@ impl EngineWorker {
         let (outbox, done) = channel();
         let thread = std::thread::Builder::new().name("engine".into()).spawn(move || {
             while let Ok(first) = inbox.recv() {
-                // One call serves all requests that came before it.
+                // One flush serves all requests that are queued.
                 let up_to = inbox.try_iter().fold(first, BatchSeq::max);
                 let made = durability.make_durable().map(|()| up_to);
                 let failed = made.is_err();
@@ -42,7 +45,7 @@ impl EngineWorker {
         })
     }
 
-    /// Asks for everything up to this batch.
+    /// Requests a flush of all batches up to this one.
     pub(crate) fn make_durable(&self, up_to: BatchSeq) {
         if let Some(work) = &self.work {
             // The thread ends only after an error, which `completed` returns.
@@ -50,7 +53,7 @@ impl EngineWorker {
         }
     }
 
-    /// Logs once that the engine is stalled, and once that it goes on.
+    /// Logs once when the engine stalls, and once when it recovers.
     pub(crate) fn log_stall(&mut self, stalled_us: Option<u64>) {
         if stalled_us.is_some() == self.stall_logged {
             return;
@@ -59,9 +62,10 @@ impl EngineWorker {
         match stalled_us {
             Some(stalled_us) => tracing::error!(
                 seconds = stalled_us / 1_000_000,
-                "the state engine stands still: memory and log grow until it goes on; look at its disk, then restart this node"
+                "state engine stalled: memory and the Raft log grow until it recovers; check its disk, then restart \
+                 this node"
             ),
-            None => tracing::info!("the state engine goes on"),
+            None => tracing::info!("state engine recovered from its stall"),
         }
     }
 
@@ -76,7 +80,7 @@ impl EngineWorker {
 }
 
 impl Drop for EngineWorker {
-    /// Waits for the thread, which holds a handle of the engine: the engine cannot be opened again before that is gone.
+    /// Waits for the thread, because the engine cannot be reopened while the thread holds a handle to it.
     fn drop(&mut self) {
         self.work = None;
         if let Some(thread) = self.thread.take() {

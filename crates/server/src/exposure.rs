@@ -32,7 +32,7 @@ pub(crate) fn warnings(config: &ServerConfig, is_open: bool, left_s: Option<u64>
             ));
         } else if is_plain {
             warnings.push(format!(
-                "{address} takes passwords and data unencrypted; see --tls-cert"
+                "{address} accepts passwords and data unencrypted; see --tls-cert"
             ));
         }
     }
@@ -40,13 +40,14 @@ pub(crate) fn warnings(config: &ServerConfig, is_open: bool, left_s: Option<u64>
         warnings
             .push("gRPC serves nobody: its clients log in by certificate; set --tls-client-ca".to_owned());
     }
-    if security.locks_peers() && config.plain_peers {
+    if security.authenticates_peers() && config.plain_peers {
         warnings.push(
-            "nodes without the cluster's secret are taken; remove --plain-peers when all have it".to_owned(),
+            "nodes without the cluster's secret are accepted; remove --plain-peers when all have it"
+                .to_owned(),
         );
-    } else if !security.locks_peers() && is_exposed(&config.peer) {
+    } else if !security.authenticates_peers() && is_exposed(&config.peer) {
         warnings.push(format!(
-            "{} takes anybody for a node; set --cluster-secret-file or --tls-ca",
+            "{} accepts anybody as a node; set --cluster-secret-file or --tls-ca",
             config.peer
         ));
     }
@@ -73,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_open_beyond_loopback_is_named() {
+    fn insecure_ports_beyond_loopback_are_reported() {
         assert_eq!(told("", true, Some(NOTICE_S)), "");
         assert!(told("grpc_raw = '192.0.2.1:2'", true, None).starts_with("192.0.2.1:2 serves anybody"));
         assert!(told("grpc_txn = '127.0.0.1:2'", false, None).contains("--tls-client-ca"));
@@ -84,7 +85,7 @@ mod tests {
         assert_eq!(told(&encrypted, false, None), "");
         assert!(told(&encrypted, true, None).contains("serves anybody"));
         assert_eq!(told(&(encrypted + "tls_client_ca = 'a'"), true, None), "");
-        assert!(told("peer = '192.0.2.1:1'", false, None).contains("anybody for a node"));
+        assert!(told("peer = '192.0.2.1:1'", false, None).contains("anybody as a node"));
         assert!(told("cluster_secret_file = 's'\nplain_peers = true", false, None).contains("--plain-peers"));
         assert!(told("", true, Some(2 * DAY_S)).contains("within 2 days"));
     }

@@ -3,8 +3,8 @@
 //! There are as many threads as workers, and each accepts connections on all ports. Its single-threaded runtime runs
 //! tasks in the order in which they become ready, so the responses from one reactor turn share a socket write.
 
-mod figures;
 mod map;
+mod metrics;
 
 use std::io;
 use std::net::SocketAddr;
@@ -22,9 +22,9 @@ use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
-pub(crate) use self::figures::Figures;
 pub(crate) use self::map::MapKeeper;
-use crate::calls::{Caller, Inlet, Line, Proof};
+pub(crate) use self::metrics::Metrics;
+use crate::calls::{CallSender, Caller, Dispatcher, Proof};
 use crate::certificates::Certificates;
 use crate::config::ServerConfig;
 use crate::descriptors;
@@ -51,32 +51,32 @@ impl Drop for Threads {
 }
 
 /// What all connections share.
-struct Door {
-    line: Line,
+struct Server {
+    dispatcher: Dispatcher,
     map: watch::Receiver<Arc<Map>>,
     shared: Arc<Shared>,
     certificates: Arc<Certificates>,
     serves_plain: bool,
-    places: Semaphore,
+    permits: Semaphore,
 }
 
 /// Binds the ports and serves them.
 pub(crate) fn spawn(
     config: &ServerConfig,
-    workers: &[Inlet],
+    workers: &[CallSender],
     keeper: &MapKeeper,
     shared: &Arc<Shared>,
     certificates: &Arc<Certificates>,
 ) -> Result<Threads, RunError> {
     // The store gives a large write up to twice its timeout.
-    let patience = Duration::from_millis(2 * u64::from(config.request_timeout_ms) + 1000);
-    let door = Arc::new(Door {
-        line: Line::new(workers.to_vec(), UNDER_WAY_MAX, patience),
+    let wait_max = Duration::from_millis(2 * u64::from(config.request_timeout_ms) + 1000);
+    let server = Arc::new(Server {
+        dispatcher: Dispatcher::new(workers.to_vec(), UNDER_WAY_MAX, wait_max),
         map: keeper.subscribe(),
         shared: Arc::clone(shared),
         certificates: Arc::clone(certificates),
         serves_plain: config.security.serves_plain(),
-        places: Semaphore::new(descriptors::share(CONNECTIONS_MAX, 16)),
+        permits: Semaphore::new(descriptors::share(CONNECTIONS_MAX, 16)),
     });
     let mut listeners = Vec::new();
     for port in &config.grpc {
@@ -90,7 +90,7 @@ pub(crate) fn spawn(
     }
     let threads = workers
         .iter()
-        .map(|_| start_thread(&door, &listeners))
+        .map(|_| start_thread(&server, &listeners))
         .collect::<io::Result<_>>();
     threads
         .map(Threads)
@@ -98,7 +98,7 @@ pub(crate) fn spawn(
 }
 
 fn start_thread(
-    door: &Arc<Door>,
+    server: &Arc<Server>,
     listeners: &[(KeySpace, std::net::TcpListener)],
 ) -> io::Result<(oneshot::Sender<()>, JoinHandle<()>)> {
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -107,7 +107,7 @@ fn start_thread(
     for (space, listener) in listeners {
         let _context = runtime.enter();
         runtime.spawn(accept(
-            Arc::clone(door),
+            Arc::clone(server),
             *space,
             TcpListener::from_std(listener.try_clone()?)?,
         ));
@@ -121,33 +121,42 @@ fn start_thread(
     Ok((running, thread))
 }
 
-async fn accept(door: Arc<Door>, space: KeySpace, mut listener: TcpListener) {
+async fn accept(server: Arc<Server>, space: KeySpace, mut listener: TcpListener) {
     loop {
         let (socket, address) = axum::serve::Listener::accept(&mut listener).await;
-        if door.places.available_permits() > 0 {
-            tokio::spawn(greet(Arc::clone(&door), space, socket, address));
+        if server.permits.available_permits() > 0 {
+            tokio::spawn(serve_connection(Arc::clone(&server), space, socket, address));
             // Lets the new task take its permit, and lets another thread accept the next connection.
             tokio::task::yield_now().await;
             continue;
         }
-        let refused = door.shared.grpc.connections_refused.fetch_add(1, Relaxed) + 1;
-        if crate::is_told(refused) {
-            tracing::warn!(times = refused, "gRPC connection refused: too many are open");
+        let refused = server.shared.grpc.connections_refused.fetch_add(1, Relaxed) + 1;
+        if crate::should_log(refused) {
+            tracing::warn!(
+                times = refused,
+                "gRPC connection refused: too many are open; check for clients that leak connections, and the open file \
+             limit"
+            );
         }
     }
 }
 
-async fn greet(door: Arc<Door>, space: KeySpace, socket: TcpStream, address: SocketAddr) -> io::Result<()> {
-    let _place = door.places.try_acquire().map_err(io::Error::other)?;
+async fn serve_connection(
+    server: Arc<Server>,
+    space: KeySpace,
+    socket: TcpStream,
+    address: SocketAddr,
+) -> io::Result<()> {
+    let _permit = server.permits.try_acquire().map_err(io::Error::other)?;
     socket.set_nodelay(true)?;
-    let mut tls = door.certificates.get().clients;
-    if tls.is_some() && door.serves_plain {
+    let mut tls = server.certificates.get().clients;
+    if tls.is_some() && server.serves_plain {
         let mut first = [0];
         timeout(HANDSHAKE_MAX, socket.peek(&mut first)).await??;
         tls = tls.filter(|_| first == [quorate_tls::HANDSHAKE]);
     }
     let mut client = Client {
-        door: Arc::clone(&door),
+        server: Arc::clone(&server),
         caller: Caller { address, login: None },
         is_encrypted: tls.is_some(),
     };
@@ -161,26 +170,30 @@ async fn greet(door: Arc<Door>, space: KeySpace, socket: TcpStream, address: Soc
             Box::new(socket)
         }
     };
-    let figures = &door.shared.grpc;
-    figures.connections_open.fetch_add(1, Relaxed);
-    quorate_grpc::serve(socket, space, Box::new(client), Arc::clone(&figures.memory)).await;
-    figures.connections_open.fetch_sub(1, Relaxed);
+    let metrics = &server.shared.grpc;
+    metrics.connections_open.fetch_add(1, Relaxed);
+    quorate_grpc::serve(socket, space, Box::new(client), Arc::clone(&metrics.memory)).await;
+    metrics.connections_open.fetch_sub(1, Relaxed);
     Ok(())
 }
 
 struct Client {
-    door: Arc<Door>,
+    server: Arc<Server>,
     caller: Caller,
     is_encrypted: bool,
 }
 
 impl Node for Client {
     fn call(&self, call: Call) -> Pending<'_, Outcome> {
-        Box::pin(self.door.line.call(self.caller.clone(), Request::Ordered(call)))
+        Box::pin(
+            self.server
+                .dispatcher
+                .call(self.caller.clone(), Request::Ordered(call)),
+        )
     }
 
     fn count(&self, method: &'static str, ending: Ending, took: Duration) {
-        let mut durations = self.door.shared.grpc.durations();
+        let mut durations = self.server.shared.grpc.durations();
         durations
             .entry((method, ending))
             .or_default()
@@ -188,11 +201,11 @@ impl Node for Client {
     }
 
     fn map(&self) -> Arc<Map> {
-        Arc::clone(&self.door.map.borrow())
+        Arc::clone(&self.server.map.borrow())
     }
 
     fn is_serving(&self) -> bool {
-        self.door.shared.serving().is_ok()
+        self.server.shared.serving().is_ok()
     }
 
     fn is_encrypted(&self) -> bool {

@@ -21,10 +21,10 @@ pub(crate) struct HeldStore {
 
 impl HeldStore {
     /// The marker of this directory, which need not exist.
-    pub(crate) fn beside(dir: &Path) -> Self {
+    pub(crate) fn next_to(dir: &Path) -> Self {
         Self {
             dir: dir.to_owned(),
-            file: file_beside(dir).unwrap_or(None),
+            file: marker_path(dir).unwrap_or(None),
         }
     }
 
@@ -69,15 +69,15 @@ impl HeldStore {
             tracing::warn!(
                 dir = %self.dir.display(),
                 %error,
-                "cannot remember beside the data directory which store it holds: if its disk is not mounted one day, the \
-                 node takes it for an empty one"
+                "cannot write the marker file next to the data directory, so an unmounted disk would be mistaken for \
+                 an empty directory; make the parent directory writable"
             );
         }
     }
 }
 
 /// The path of the marker. Symbolic links are followed, so that all names of a directory lead to the same file.
-fn file_beside(dir: &Path) -> io::Result<Option<PathBuf>> {
+fn marker_path(dir: &Path) -> io::Result<Option<PathBuf>> {
     let known = match fs::canonicalize(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let dir = std::path::absolute(dir)?;
@@ -109,18 +109,18 @@ mod tests {
         let dir = root.join("data");
         let wanted = Some(root.join(".data.quorate"));
         // Before the directory is made, and after.
-        assert_eq!(file_beside(&dir).unwrap(), wanted);
+        assert_eq!(marker_path(&dir).unwrap(), wanted);
         fs::create_dir(&dir).unwrap();
         std::os::unix::fs::symlink(&dir, root.join("link")).unwrap();
         for name in ["data", "data/", "data/.", "link", "link/", "data/../data"] {
-            assert_eq!(file_beside(&root.join(name)).unwrap(), wanted, "{name}");
+            assert_eq!(marker_path(&root.join(name)).unwrap(), wanted, "{name}");
         }
-        assert_eq!(file_beside(Path::new("/")).unwrap(), None);
+        assert_eq!(marker_path(Path::new("/")).unwrap(), None);
         // The current directory, too.
         let here = std::env::current_dir().unwrap();
         let name = format!(".{}.quorate", here.file_name().unwrap().to_str().unwrap());
         assert_eq!(
-            file_beside(Path::new(".")).unwrap(),
+            marker_path(Path::new(".")).unwrap(),
             Some(here.with_file_name(name))
         );
     }
@@ -138,11 +138,11 @@ mod tests {
         // A folder is in the way. (Missing rights would not stop tests that run as root.)
         let in_the_way = parent.path().join(".data.quorate.new");
         fs::create_dir(&in_the_way).unwrap();
-        HeldStore::beside(&dir).remember(&identity);
-        HeldStore::beside(&dir).refuse_if_held_before().unwrap();
+        HeldStore::next_to(&dir).remember(&identity);
+        HeldStore::next_to(&dir).refuse_if_held_before().unwrap();
         fs::remove_dir(in_the_way).unwrap();
-        HeldStore::beside(&dir).remember(&identity);
-        let refusal = HeldStore::beside(&dir)
+        HeldStore::next_to(&dir).remember(&identity);
+        let refusal = HeldStore::next_to(&dir)
             .refuse_if_held_before()
             .unwrap_err()
             .to_string();

@@ -12,14 +12,14 @@ use tokio::sync::oneshot;
 
 mod api;
 mod changes;
-mod door;
+mod listener;
 mod node;
 mod page;
 mod reports;
 mod routes;
 
-pub(crate) use door::Door;
-pub(crate) use node::line;
+pub(crate) use listener::Endpoint;
+pub(crate) use node::dispatcher;
 
 use crate::descriptors;
 use crate::status::Shared;
@@ -54,7 +54,7 @@ impl Drop for HttpHandle {
 }
 
 /// Binds `addr` and starts the thread. Binding happens first, so that the caller can report a failure.
-pub(crate) fn spawn(addr: SocketAddr, shared: Arc<Shared>, door: Door) -> io::Result<HttpHandle> {
+pub(crate) fn spawn(addr: SocketAddr, shared: Arc<Shared>, endpoint: Endpoint) -> io::Result<HttpHandle> {
     let listener = descriptors::listen(addr)?;
     let addr = listener.local_addr()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -68,13 +68,19 @@ pub(crate) fn spawn(addr: SocketAddr, shared: Arc<Shared>, door: Door) -> io::Re
                 let listener = tokio::net::TcpListener::from_std(listener)?;
                 let router = routes::router(Arc::clone(&shared));
                 let most = descriptors::share(CONNECTIONS_MAX, 8);
-                tokio::spawn(door::serve(listener, most, router, Arc::new(door), shared));
+                tokio::spawn(listener::serve(
+                    listener,
+                    most,
+                    router,
+                    Arc::new(endpoint),
+                    shared,
+                ));
                 // No graceful shutdown, because it would wait for clients that keep their connections open.
                 let _ = stopped.await;
                 io::Result::Ok(())
             });
             if let Err(error) = served {
-                tracing::error!(%error, "http endpoint stopped");
+                tracing::error!(%error, "HTTP endpoint failed: metrics and health checks are unavailable; restart this node");
             }
         })?;
     Ok(HttpHandle {
@@ -110,14 +116,14 @@ mod tests {
         let poll = mio::Poll::new().unwrap();
         let waker = mio::Waker::new(poll.registry(), mio::Token(0)).unwrap();
         // Its worker has ended.
-        let (inlet, _) = crate::calls::Calls::new(0, Arc::new(waker));
-        let door = || Door {
+        let (sender, _) = crate::calls::Calls::new(0, Arc::new(waker));
+        let endpoint = || Endpoint {
             certificates: crate::certificates::Certificates::load(&Default::default()).unwrap(),
             serves_plain: true,
             open_metrics: false,
-            line: line(vec![inlet.clone()], 100),
+            dispatcher: dispatcher(vec![sender.clone()], 100),
         };
-        let http = spawn(SocketAddr::from(([127, 0, 0, 1], 0)), shared.clone(), door()).unwrap();
+        let http = spawn(SocketAddr::from(([127, 0, 0, 1], 0)), shared.clone(), endpoint()).unwrap();
         let addr = http.addr();
         assert!(fetch(addr, "/healthz").starts_with("HTTP/1.1 200"));
         let before = fetch(addr, "/readyz");
@@ -162,7 +168,7 @@ mod tests {
             "{stores}"
         );
 
-        assert!(spawn(addr, shared, door()).is_err(), "the port is in use");
+        assert!(spawn(addr, shared, endpoint()).is_err(), "the port is in use");
         // A client that keeps its connection open does not delay the stop.
         let _idle = std::net::TcpStream::connect(addr).unwrap();
         drop(http);

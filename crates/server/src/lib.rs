@@ -62,11 +62,11 @@ mod held_store;
 mod http;
 mod jobs;
 mod log_writer;
+mod mailboxes;
 mod memory;
 mod new_store;
 mod node_command;
 mod pool;
-mod post;
 mod process;
 mod publish;
 mod rates;
@@ -87,6 +87,6 @@ pub use run::{RunError, check, run, run_and_tell};
 use quorate_api::AUDIT;
 
 /// Rate limit for repeated log lines: only the 1st, 10th, 100th, … occurrence is logged.
-fn is_told(times: u64) -> bool {
+fn should_log(times: u64) -> bool {
     times == 10_u64.pow(times.ilog10())
 }

@@ -114,21 +114,21 @@ impl Exposition {
         self.line(name, &format!("_count{labels}"), total as f64);
     }
 
-    fn grpc(&mut self, figures: &grpc::Figures) {
+    fn grpc(&mut self, grpc: &grpc::Metrics) {
         self.value(
             "quorate_grpc_connections_open",
             "gRPC connections open now.",
-            figures.connections_open.load(Relaxed) as f64,
+            grpc.connections_open.load(Relaxed) as f64,
         );
         self.value(
             "quorate_grpc_connections_refused_total",
             "gRPC connections refused, too many.",
-            figures.connections_refused.load(Relaxed) as f64,
+            grpc.connections_refused.load(Relaxed) as f64,
         );
         self.value(
             "quorate_grpc_message_bytes",
             "Memory of gRPC messages over 1 KiB that are under way.",
-            figures.memory.used_bytes() as f64,
+            grpc.memory.used_bytes() as f64,
         );
         let name = "quorate_grpc_call_duration_seconds";
         self.head(
@@ -136,7 +136,7 @@ impl Exposition {
             "From the arrival of a gRPC request until its response is ready.",
             "histogram",
         );
-        let durations = figures.durations().clone();
+        let durations = grpc.durations().clone();
         for ((method, ending), histogram) in &durations {
             self.histogram(
                 name,

@@ -40,7 +40,7 @@ pub(crate) fn check(config: &ServerConfig) -> Result<(), RunError> {
     let (first, store) = first_member(config)?;
     if config.bootstrap.is_none() && !config.new_cluster && data_dir::is_empty(&config.data).unwrap_or(false)
     {
-        HeldStore::beside(&config.data).refuse_if_held_before()?;
+        HeldStore::next_to(&config.data).refuse_if_held_before()?;
     }
     check_first_roles(&first, store, config)
 }
@@ -315,7 +315,9 @@ pub(crate) fn ask_peers(config: &ServerConfig, tls: Option<&PeerTls>) -> Result<
                     reason,
                 });
             }
-            Err(error) => tracing::info!(%peer, %address, %error, "peer cannot be asked before formatting"),
+            Err(error) => {
+                tracing::info!(%peer, %address, %error, "cannot ask peer whether it already knows this store; formatting anyway")
+            }
         }
     }
     Ok(())

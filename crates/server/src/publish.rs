@@ -16,7 +16,7 @@ use quorate_transport::{Circuits, Peers, WorkerLinks};
 use crate::config::{HostPort, ServerConfig};
 use crate::connections::Connections;
 use crate::log_writer::LogWriter;
-use crate::serving::{Moves, Serving};
+use crate::serving::{Failovers, Serving};
 use crate::status::{
     Addresses, Counters, Histogram, Latencies, NodeStatus, PeerRow, STALE_AFTER, ShardRole, ShardRow, Shared,
 };
@@ -29,19 +29,19 @@ const EVERY_US: u64 = 250_000;
 const EVERY_US_PER_REPLICA: u64 = 100;
 /// What each hibernating replica adds to the interval, and the cap on the sum. Applies while no replica wakes and no
 /// route changes.
-const EVERY_US_PER_SLEEPER: u64 = 150;
-const SLEEPERS_US_MAX: u64 = 1_500_000;
+const EVERY_US_PER_HIBERNATING: u64 = 150;
+const HIBERNATING_US_MAX: u64 = 1_500_000;
 /// How long a new store that knows all leaders waits for an absent store, without which the cluster version cannot
 /// rise.
-const VERSION_PATIENCE_US: u64 = 5_000_000;
+const VERSION_WAIT_US: u64 = 5_000_000;
 
 /// Builds a worker's reports. On the first worker it also publishes the node's status.
 pub(crate) struct Publisher {
     shared: Arc<Shared>,
     /// On the first worker: the newest report of each other worker.
-    accounts: BTreeMap<usize, Account>,
+    reports: BTreeMap<usize, Report>,
     serving: Serving,
-    moves: Option<Moves>,
+    failovers: Option<Failovers>,
     dependents: Dependents,
     /// Set while a new store waits for the newest version before it is ready.
     awaits_version_since_us: Option<u64>,
@@ -67,7 +67,7 @@ pub(crate) struct Sources<'a> {
 }
 
 /// A worker's part of the node's status.
-pub(crate) struct Account {
+pub(crate) struct Report {
     worker: usize,
     at_us: u64,
     shards: Vec<ShardRow>,
@@ -78,7 +78,7 @@ pub(crate) struct Account {
     engine_stalled_us: Option<u64>,
 }
 
-impl Account {
+impl Report {
     fn add(&mut self, other: &Self) {
         self.at_us = self.at_us.min(other.at_us);
         self.shards.extend_from_slice(&other.shards);
@@ -99,9 +99,9 @@ impl Publisher {
     pub(crate) fn new(shared: Arc<Shared>, now_us: u64) -> Self {
         Self {
             shared,
-            accounts: BTreeMap::new(),
+            reports: BTreeMap::new(),
             serving: Serving::default(),
-            moves: None,
+            failovers: None,
             dependents: Dependents::default(),
             awaits_version_since_us: Some(now_us),
             next_us: 0,
@@ -115,17 +115,17 @@ impl Publisher {
     }
 
     /// Takes the client failovers that the last published status calls for.
-    pub(crate) fn take_moves(&mut self) -> Option<Moves> {
-        self.moves.take()
+    pub(crate) fn take_failovers(&mut self) -> Option<Failovers> {
+        self.failovers.take()
     }
 
     /// Stores the report of another worker.
-    pub(crate) fn take(&mut self, account: Account) {
-        self.accounts.insert(account.worker, account);
+    pub(crate) fn take(&mut self, report: Report) {
+        self.reports.insert(report.worker, report);
     }
 
     /// Builds a report if one is due. Returns it if it must be sent to the first worker.
-    pub(crate) fn account(&mut self, from: &Sources<'_>, counters: &mut Counters) -> Option<Account> {
+    pub(crate) fn report(&mut self, from: &Sources<'_>, counters: &mut Counters) -> Option<Report> {
         let (now_us, worker) = (from.times.mono_us, from.store.worker());
         let changes = (from.store.routes_version(), from.store.counters().wakes);
         if now_us < self.next_us || changes == self.changes && now_us < self.next_us + self.slack_us {
@@ -137,10 +137,10 @@ impl Publisher {
         let is_settled = self.shared.ready().is_ok();
         let pause_us = if is_settled { EVERY_US } else { 0 };
         self.next_us = now_us + pause_us + EVERY_US_PER_REPLICA * rows.len() as u64;
-        take_over(counters, from, &replicas);
+        copy_counters(counters, from, &replicas);
         self.changes = changes;
-        self.slack_us = SLEEPERS_US_MAX.min(EVERY_US_PER_SLEEPER * counters.replicas_asleep);
-        let mut account = Account {
+        self.slack_us = HIBERNATING_US_MAX.min(EVERY_US_PER_HIBERNATING * counters.replicas_asleep);
+        let mut report = Report {
             worker: worker.number,
             at_us: now_us,
             shards: rows,
@@ -151,26 +151,25 @@ impl Publisher {
             engine_stalled_us: from.store.engine_stalled_us(),
         };
         if !worker.is_first() {
-            return Some(account);
+            return Some(report);
         }
-        self.accounts.values().for_each(|other| account.add(other));
+        self.reports.values().for_each(|other| report.add(other));
         // If any worker's report is missing or stale, nothing is published, and the node stops being ready.
-        if self.accounts.len() + 1 == worker.count && now_us < account.at_us + STALE_AFTER.as_micros() as u64
-        {
-            account.shards.sort_by_key(|row| row.shard);
-            self.publish(from, account, &replicas);
+        if self.reports.len() + 1 == worker.count && now_us < report.at_us + STALE_AFTER.as_micros() as u64 {
+            report.shards.sort_by_key(|row| row.shard);
+            self.publish(from, report, &replicas);
         }
         None
     }
 
-    fn publish(&mut self, from: &Sources<'_>, account: Account, replicas: &[ReplicaStatus]) {
+    fn publish(&mut self, from: &Sources<'_>, report: Report, replicas: &[ReplicaStatus]) {
         let health = from.store.health();
         let awaits_version = self.awaits_version(from);
         let (view, config) = (from.view.view(), from.config);
-        let (not_serving_because, moves) =
+        let (not_serving_because, failovers) =
             self.serving
-                .judge(view, config, from.times.mono_us, awaits_version);
-        self.moves = moves;
+                .check(view, config, from.times.mono_us, awaits_version);
+        self.failovers = failovers;
         self.shared.publish(NodeStatus {
             addresses: Addresses {
                 client: config.advertise_listen.to_string(),
@@ -193,19 +192,19 @@ impl Publisher {
             replicas_wanted: from.store.replicas(),
             shards_under_replicated: from.store.under_replicated(),
             shards_without_leader: without_leader(view, replicas),
-            shards_behind: account.shards_behind,
+            shards_behind: report.shards_behind,
             shards_depending_on_zone: self.dependents.by_zone(
                 from.store,
                 from.times,
                 from.view.all_routes().len(),
             ),
-            engine_stalled_s: account.engine_stalled_us.map(|us| us / 1_000_000),
+            engine_stalled_s: report.engine_stalled_us.map(|us| us / 1_000_000),
             engine: from.store.engine().figures(),
             slots_without_leader: from.view.slots_without_leader(),
-            shards: account.shards,
-            counters: account.counters,
-            latencies: account.latencies,
-            sync_times: account.sync_times,
+            shards: report.shards,
+            counters: report.counters,
+            latencies: report.latencies,
+            sync_times: report.sync_times,
             routes: from.view.all_routes().to_vec(),
         });
     }
@@ -222,7 +221,7 @@ impl Publisher {
         if are_all_connected || from.view.slots_without_leader() > 0 {
             *since_us = now_us;
         }
-        if !from.store.awaits_version() || now_us >= *since_us + VERSION_PATIENCE_US {
+        if !from.store.awaits_version() || now_us >= *since_us + VERSION_WAIT_US {
             self.awaits_version_since_us = None;
         }
         self.awaits_version_since_us.is_some()
@@ -279,7 +278,7 @@ fn shard(row: &ReplicaStatus) -> ShardRow {
 }
 
 /// Copies in the counters that other components keep.
-fn take_over(counters: &mut Counters, from: &Sources<'_>, replicas: &[ReplicaStatus]) {
+fn copy_counters(counters: &mut Counters, from: &Sources<'_>, replicas: &[ReplicaStatus]) {
     let sum = |of: fn(&ReplicaStatus) -> u64| replicas.iter().map(of).sum();
     let log = from.log.stats();
     counters.store = *from.store.counters();

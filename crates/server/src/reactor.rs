@@ -46,17 +46,17 @@ use self::monitors::Monitors;
 pub(crate) use self::peers::Links;
 use self::poller::Poller;
 pub(crate) use self::ports::Ports;
-use self::slice::Slice;
+use self::slice::TimeSlice;
 use self::stop::Stop;
 use self::trackers::Trackers;
-use self::workers::Company;
-pub(crate) use self::workers::{Letter, run_all};
+use self::workers::Workers;
+pub(crate) use self::workers::{Message, run_all};
 use crate::calls::Calls;
 use crate::config::{HostPort, ServerConfig};
 use crate::connections::{Connections, PLACES};
 use crate::grpc::MapKeeper;
 use crate::jobs::{Ended, Jobs};
-use crate::post::{Look, Post};
+use crate::mailboxes::{MailboxState, Mailboxes};
 use crate::publish::{Publisher, Sources};
 use crate::run::RunError;
 use crate::scripts::Scripts;
@@ -87,7 +87,7 @@ const _: () = assert!(
 pub(crate) struct Parts {
     pub(crate) config: ServerConfig,
     pub(crate) poll: Poll,
-    pub(crate) post: Arc<Post<Letter>>,
+    pub(crate) mailboxes: Arc<Mailboxes<Message>>,
     pub(crate) ports: Ports,
     pub(crate) calls: Calls,
     pub(crate) links: Option<Links>,
@@ -119,7 +119,7 @@ pub(crate) struct Reactor {
     scripts: Scripts,
     links: Option<Links>,
     worker_links: WorkerLinks,
-    company: Company,
+    workers: Workers,
 
     // The clients.
     ports: Ports,
@@ -154,7 +154,7 @@ impl Reactor {
             scripts: parts.scripts,
             links: parts.links,
             worker_links: parts.worker_links,
-            company: Company::new(worker, parts.post),
+            workers: Workers::new(worker, parts.mailboxes),
             ports: parts.ports,
             connections: Connections::new(FIRST_CLIENT_TOKEN, clients_bytes_max, worker),
             exchange: Exchange::default(),
@@ -185,15 +185,15 @@ impl Reactor {
         }
         self.adopt_version();
         self.adopt_users()?;
-        self.look_at_locks();
+        self.check_security();
         loop {
             let has_work = self.has_work();
-            let look = self.look_for_letters(!has_work);
-            if look == Look::Closed {
+            let mailbox = self.check_mailbox(!has_work);
+            if mailbox == MailboxState::Closed {
                 // Another worker has failed, and returns the error.
                 return Ok(());
             }
-            let timeout = if has_work || look == Look::Letters {
+            let timeout = if has_work || mailbox == MailboxState::HasMessages {
                 Duration::ZERO
             } else {
                 self.poller.until_tick()
@@ -253,13 +253,13 @@ impl Reactor {
             self.calls.receive();
         }
         // The clock is read after the last input, because leases and vote refusals rely on that (L1, L2).
-        self.take_letters()?;
+        self.take_messages()?;
         self.end_answered(self.times.mono_us);
         self.disk.take_completed(&mut self.store, self.times)?;
         self.take_worker_link_events()?;
         self.take_peer_events()?;
         // The other workers can process these messages while this one serves its clients.
-        self.post();
+        self.send_to_workers();
         self.follow_users()?;
         self.run_tasks()?;
         if is_woken {
@@ -306,7 +306,7 @@ impl Reactor {
 
     /// Does everything that need not wait for the log.
     fn work(&mut self) -> Result<(), RunError> {
-        let mut slice = Slice::default();
+        let mut slice = TimeSlice::default();
         while self.store.has_work() {
             self.store.advance(self.times)?;
             // Followers handle the appends while this node applies.
@@ -318,7 +318,7 @@ impl Reactor {
         self.send();
         self.scripts.release_applied(&self.store);
         while let Some(message) = self.store.effects().panics.pop() {
-            tracing::error!(panic = %message, "a request has met a bug; the node goes on; please report this");
+            tracing::error!(panic = %message, "a request has met a bug and failed; the node keeps running; please report this");
         }
         if !self.store.effects().rounds.is_empty() {
             for round in self.store.effects().rounds.drain(..) {
@@ -386,7 +386,7 @@ impl Reactor {
             }
             self.poller.yield_core(self.times.mono_us);
             let events = self.poller.poll(Duration::ZERO)?;
-            let came = !events.is_empty() || self.look_for_letters(false) == Look::Letters;
+            let came = !events.is_empty() || self.check_mailbox(false) == MailboxState::HasMessages;
             if came {
                 self.take_events(&events)?;
             }
@@ -412,7 +412,7 @@ impl Reactor {
     }
 
     /// Builds this worker's status report if one is due, and sends it to the first worker, which publishes the sum.
-    fn give_account(&mut self) {
+    fn report_status(&mut self) {
         let sources = Sources {
             config: &self.config,
             times: self.times,
@@ -425,9 +425,9 @@ impl Reactor {
             worker_links: &self.worker_links,
             latencies: self.exchange.latencies(),
         };
-        if let Some(account) = self.publisher.account(&sources, &mut self.counters) {
+        if let Some(report) = self.publisher.report(&sources, &mut self.counters) {
             self.ask(0, |first| {
-                first.publisher.take(account);
+                first.publisher.take(report);
                 Ok(())
             });
         }
@@ -439,7 +439,7 @@ impl Reactor {
             self.connections.free_buffers();
             self.links.iter_mut().for_each(Links::free_buffers);
             self.worker_links.free_buffers();
-            self.company.free_buffers();
+            self.workers.free_buffers();
             self.store.free_buffers();
             self.exchange.free_buffers();
             allocator::tidy();
@@ -473,14 +473,14 @@ impl Reactor {
             .diagnosis
             .note_latency(LatencyEvent::LogSync, sync_us, self.times.wall_ms);
         self.users_tick()?;
-        self.look_at_locks();
+        self.check_security();
         self.accept();
         self.turn()?;
         // The clock is next read only after the poll, which would inflate these commands' latency.
         self.end_answered(clock::mono_us());
         self.adopt_version();
         self.view.refresh(self.tally());
-        self.give_account();
+        self.report_status();
         self.fail_over()?;
         self.tidy();
         let stopped = self.has_stopped();

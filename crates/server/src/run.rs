@@ -185,10 +185,10 @@ pub fn run_and_tell(
     for note in opened.logs.iter().flat_map(|(_, recovered)| &recovered.notes) {
         tracing::warn!(note = note.as_str(), "raft log recovered");
     }
-    HeldStore::beside(&config.data).remember(&opened.identity);
+    HeldStore::next_to(&config.data).remember(&opened.identity);
     let book = AddressBook::open(dir, opened.identity.store, &config)?;
     if !book.peers().is_empty() {
-        config.check_told()?;
+        config.check_advertised()?;
     }
     let remembered = Remembered::resume(&mut config, locked_us)?;
     let node = start::Node {
@@ -234,7 +234,7 @@ pub fn check(config: &ServerConfig) -> Result<Vec<String>, RunError> {
             .keys()
             .any(|store| *store != own.store)
     {
-        config.check_told()?;
+        config.check_advertised()?;
     }
     // An existing cluster keeps its users in its data, so only a new one is known to be open.
     let is_open = found.is_none() && config.join.is_empty() && config.security.password.is_none();

@@ -35,7 +35,7 @@ const ROUND: Duration = Duration::from_millis(10);
 /// This much of a round's effects is not charged to the node's limit, so that large scripts cannot starve small ones.
 const FREE_EFFECTS_BYTES: usize = 2 << 20;
 
-const NO_ROOM: &[u8] =
+const EFFECTS_TOO_LARGE: &[u8] =
     b"ERR what the scripts on this node write, publish and reply needs too much memory together, \
     so this one was cut off; it has changed nothing";
 
@@ -269,13 +269,13 @@ impl Runner for ScriptRunner {
             seed: shard.seed,
         };
         let stop = &self.stop;
-        let has_room = Cell::new(true);
+        let has_capacity = Cell::new(true);
         let mut afford = |bytes: usize| {
-            has_room.set(
+            has_capacity.set(
                 self.share
                     .grow_to((self.effects_bytes + bytes).saturating_sub(FREE_EFFECTS_BYTES)),
             );
-            has_room.get()
+            has_capacity.get()
         };
         // The interpreter checks the time only every so many instructions, and each of them may be a slow command.
         let mut command = |args| {
@@ -295,8 +295,8 @@ impl Runner for ScriptRunner {
         let bytes = ran
             .as_ref()
             .map_or(0, |reply| shard.bytes() + reply.as_bytes().len());
-        if !has_room.get() || !afford(bytes) {
-            return Err(NO_ROOM.to_vec());
+        if !has_capacity.get() || !afford(bytes) {
+            return Err(EFFECTS_TOO_LARGE.to_vec());
         }
         self.effects_bytes += bytes;
         ran.map_err(|cut_off| self.error_of(cut_off))
@@ -350,7 +350,7 @@ mod tests {
         };
         let engine = ModelEngine::open(&ModelDisk::new()).unwrap();
         let ran = scripts::run(&Txn::new(&engine), setting, (1, 0), &run, &mut runner).unwrap();
-        (ran != Some(scripts::nothing(0, NO_ROOM))).then(|| runner.end_round())
+        (ran != Some(scripts::nothing(0, EFFECTS_TOO_LARGE))).then(|| runner.end_round())
     }
 
     #[test]

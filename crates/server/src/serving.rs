@@ -11,7 +11,7 @@ use crate::config::Settings;
 
 /// How many election timeouts a node may know no leader and keep serving: two slow elections. One node may have led all
 /// shards, and its failure must not drive the clients off the others.
-const PATIENCE_TIMEOUTS: u64 = 4;
+const GRACE_TIMEOUTS: u64 = 4;
 
 /// What the node has observed of leaders and peers.
 #[derive(Default)]
@@ -25,7 +25,7 @@ pub(crate) struct Serving {
 
 /// Which Sentinel clients must switch to another node.
 #[derive(Clone)]
-pub(crate) struct Moves {
+pub(crate) struct Failovers {
     /// Stores that have just become unreachable. Their clients are told to reconnect to this node.
     pub(crate) lost: Vec<StoreInfo>,
     /// This node has just become unable to serve, so its clients must be disconnected.
@@ -34,15 +34,15 @@ pub(crate) struct Moves {
 
 impl Serving {
     /// Tells the node's Sentinel whether it can serve. Returns the reason if it cannot, and what clients have to do.
-    pub(crate) fn judge(
+    pub(crate) fn check(
         &mut self,
         node: &NodeView,
         settings: &Settings,
         now_us: u64,
         awaits_version: bool,
-    ) -> (Option<&'static str>, Option<Moves>) {
+    ) -> (Option<&'static str>, Option<Failovers>) {
         let timeout_us = u64::from(settings.election_ticks) * u64::from(settings.tick_ms) * 1000;
-        let mut lost = self.look(&node.routes, &node.stores, now_us, PATIENCE_TIMEOUTS * timeout_us);
+        let mut lost = self.observe(&node.routes, &node.stores, now_us, GRACE_TIMEOUTS * timeout_us);
         let obstacle = if !self.reaches_leader {
             Some("the node reaches no shard's leader")
         } else if node.access.standing == Standing::CutOff {
@@ -55,18 +55,18 @@ impl Serving {
             self.connected.append(&mut lost);
         }
         let must_leave = node.sentinel.set_can_serve(obstacle.is_none());
-        let has_moves = must_leave || !lost.is_empty();
-        (obstacle, has_moves.then_some(Moves { lost, must_leave }))
+        let has_failovers = must_leave || !lost.is_empty();
+        (obstacle, has_failovers.then_some(Failovers { lost, must_leave }))
     }
 
     /// Returns the stores that have just become unreachable. Returns none while no leader is reachable, because this
     /// node may be the one that is partitioned.
-    fn look(
+    fn observe(
         &mut self,
         routes: &[ShardRoute],
         stores: &[StoreInfo],
         now_us: u64,
-        patience_us: u64,
+        grace_us: u64,
     ) -> Vec<StoreInfo> {
         let connected = || stores.iter().filter(|store| store.up);
         let is_up = |id: StoreId| connected().any(|store| store.id == id);
@@ -77,7 +77,7 @@ impl Serving {
                 && 2 * route.stores.iter().filter(|id| is_up(**id)).count() >= route.stores.len()
         };
         if !routes.iter().any(is_led) {
-            if now_us >= *self.leaderless_since_us.get_or_insert(now_us) + patience_us {
+            if now_us >= *self.leaderless_since_us.get_or_insert(now_us) + grace_us {
                 self.reaches_leader = false;
             }
             return Vec::new();
@@ -119,7 +119,7 @@ mod tests {
                 leader: (leader != 0).then_some(StoreId(leader)),
                 stores: ids.to_vec(),
             });
-            let found = serving.look(&routes, &stores, now_us, 2);
+            let found = serving.observe(&routes, &stores, now_us, 2);
             let found: Vec<u64> = found.iter().map(|store| store.id.0).collect();
             assert_eq!(
                 (serving.reaches_leader, &found[..]),

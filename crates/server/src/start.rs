@@ -18,7 +18,7 @@ use crate::config::{LogSync, ServerConfig};
 use crate::engine_worker::EngineWorker;
 use crate::jobs::{JobPools, Jobs};
 use crate::log_writer::LogWriter;
-use crate::post::Post;
+use crate::mailboxes::Mailboxes;
 use crate::reactor::{self, Disk, FIRST_PEER_TOKEN, FIRST_WORKER_LINK_TOKEN, Links, Parts, Ports, WAKE};
 use crate::run::{Opened, RunError, random_u128};
 use crate::scripts::{ScriptPool, Scripts};
@@ -76,25 +76,26 @@ impl Node {
             .iter()
             .enumerate()
             .map(|(worker, waker)| Calls::new(worker, Arc::clone(waker)));
-        let (inlets, calls): (Vec<_>, Vec<_>) = calls.unzip();
+        let (senders, calls): (Vec<_>, Vec<_>) = calls.unzip();
         let grpc_map = grpc::MapKeeper::new(config, &stores[0]);
-        let serve_grpc = |map| grpc::spawn(config, &inlets, map, &shared, &self.certificates);
+        let serve_grpc = |map| grpc::spawn(config, &senders, map, &shared, &self.certificates);
         let _grpc = grpc_map.as_ref().map(serve_grpc).transpose()?;
-        let door = http::Door {
+        let endpoint = http::Endpoint {
             certificates: Arc::clone(&self.certificates),
             serves_plain: config.security.serves_plain(),
             open_metrics: config.open_metrics,
-            line: http::line(inlets, config.request_timeout_ms),
+            dispatcher: http::dispatcher(senders, config.request_timeout_ms),
         };
-        let http = http::spawn(config.http, Arc::clone(&shared), door).map_err(|source| RunError::Bind {
-            addr: config.http,
-            what: "HTTP",
-            source,
-        })?;
+        let http =
+            http::spawn(config.http, Arc::clone(&shared), endpoint).map_err(|source| RunError::Bind {
+                addr: config.http,
+                what: "HTTP",
+                source,
+            })?;
 
         let view = ViewKeeper::new(config, self.book.peers(), &stores[0]);
         let mut changes = Changes::new(config, identity.cluster.0);
-        let post = Arc::new(Post::new(wakers.clone()));
+        let mailboxes = Arc::new(Mailboxes::new(wakers.clone()));
         let script_pool = ScriptPool::new(config);
         let job_pools = JobPools::new();
         let mut workers = Vec::new();
@@ -120,7 +121,7 @@ impl Node {
             workers.push(Parts {
                 config: config.clone(),
                 poll,
-                post: Arc::clone(&post),
+                mailboxes: Arc::clone(&mailboxes),
                 ports: Ports::none(Arc::clone(&self.certificates)),
                 calls,
                 links: None,

@@ -93,8 +93,8 @@ counters! {
             logins_failed: "Logins with a wrong user or password.",
             logins_throttled: "Logins refused because too many were being checked.",
             commands_denied: "Commands that their user may not run.",
-            outcomes_not_applied: "Answers: certainly not applied.",
-            outcomes_unknown: "Answers: unknown whether applied.",
+            outcomes_not_applied: "Requests that failed and were certainly not applied.",
+            outcomes_unknown: "Requests whose outcome is unknown.",
         }
         // Other components count these, and `publish.rs` copies them in.
         "quorate_" {
@@ -115,13 +115,13 @@ counters! {
             sessions as "quorate_store_sessions": "Sessions that the local replicas remember, added up.",
             session_answers as "quorate_store_session_answers": "Answers kept for sessions.",
             session_bytes as "quorate_store_session_bytes": "Rows of the session tables, keys and values.",
-            replicas_asleep as "quorate_store_replicas_asleep": "Local replicas of idle shards that sleep.",
-            unconverted_shards as "quorate_store_unconverted_shards": "Shards led here that may still have large keys in the forms of older releases.",
-            held_slots as "quorate_store_held_slots": "Slots of shards led here that a batch over shards holds now.",
-            longest_hold_us as "quorate_store_longest_hold_seconds": "For how long the oldest of these batches has held them.",
+            replicas_asleep as "quorate_store_replicas_asleep": "Local replicas of idle shards that hibernate.",
+            unconverted_shards as "quorate_store_unconverted_shards": "Shards led here that may still have large keys in the encodings of older releases.",
+            held_slots as "quorate_store_held_slots": "Slots of shards led here that a cross-shard batch has locked now.",
+            longest_hold_us as "quorate_store_longest_hold_seconds": "For how long the oldest cross-shard batch has held its locks here.",
         }
         "quorate_reactor_" {
-            turns: "Turns of the reactor.",
+            turns: "Iterations of the reactors' event loops.",
             workers as "quorate_workers": "Workers: threads with clients, shards and a log of their own.",
         }
         /// What the store counts.
@@ -234,7 +234,7 @@ pub struct NodeStatus {
 pub struct Shared {
     started: Instant,
     pub(crate) started_wall: SystemTime,
-    pub(crate) grpc: grpc::Figures,
+    pub(crate) grpc: grpc::Metrics,
     history: Mutex<History>,
     stopping: AtomicBool,
     users: Mutex<Option<Arc<Table>>>,
@@ -246,7 +246,7 @@ impl Default for Shared {
         Self {
             started: Instant::now(),
             started_wall: SystemTime::now(),
-            grpc: grpc::Figures::default(),
+            grpc: grpc::Metrics::default(),
             history: Mutex::default(),
             stopping: AtomicBool::new(false),
             users: Mutex::default(),
@@ -299,7 +299,7 @@ impl Shared {
         };
         if at.elapsed() > STALE_AFTER {
             return Err(format!(
-                "the node has said nothing for {} s",
+                "the node is stuck: it has published no status for {} s",
                 at.elapsed().as_secs()
             ));
         }
@@ -319,8 +319,8 @@ impl Shared {
         let status = self.running()?;
         if let Some(seconds) = status.engine_stalled_s {
             return Err(format!(
-                "the state engine has stood still for {seconds} s: memory and log grow until it goes on; look at its disk, then \
-                 restart this node"
+                "the state engine has been stalled for {seconds} s: memory and the Raft log grow until it recovers; \
+                 check its disk, then restart this node"
             ));
         }
         let rebuilding = |row: &ShardRow| Some(format!("shard {}: {}", row.shard, row.rebuild.as_ref()?));
@@ -439,7 +439,7 @@ pub(crate) mod tests {
         });
         let stalled = shared.ready().unwrap_err();
         assert!(
-            stalled.starts_with("the state engine has stood still for 31 s"),
+            stalled.starts_with("the state engine has been stalled for 31 s"),
             "{stalled}"
         );
         shared.publish(NodeStatus::default());

@@ -15,7 +15,7 @@ use quorate_storage::StoreId;
 use quorate_store::{RouteMode, SLOTS, ShardRoute, Store};
 
 use crate::config::{HostPort, PipelineOrder, RedisMode, ServerConfig};
-use crate::post::Tally;
+use crate::mailboxes::Tally;
 use crate::process::ThisSystem;
 
 /// No further command of a connection runs while more bytes of its replies wait to be sent.
@@ -117,7 +117,7 @@ impl ViewKeeper {
             secret: 0,
             settings: Findings::default(),
             access: Access {
-                needs_token: config.security.locks_peers(),
+                needs_token: config.security.authenticates_peers(),
                 ..Access::default()
             },
             key_events: store.key_events(),

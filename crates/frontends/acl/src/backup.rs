@@ -29,7 +29,7 @@ impl Table {
     #[must_use]
     pub fn dump(&self, cluster: u128) -> Vec<u8> {
         let mut dumped = Self::default();
-        for mut user in self.users().filter(|user| counts(user)).cloned() {
+        for mut user in self.users().filter(|user| is_backed_up(user)).cloned() {
             user.salt = user.salt.or(user.has_passwords().then_some(cluster));
             dumped.put(user);
         }
@@ -37,13 +37,13 @@ impl Table {
     }
 
     fn takes(&self, user: &User, existing: Existing) -> bool {
-        existing == Existing::Replace || !self.get(&user.name).is_some_and(|known| counts(known))
+        existing == Existing::Replace || !self.get(&user.name).is_some_and(|known| is_backed_up(known))
     }
 }
 
 /// Whether a user takes part in backups and restores. Join tokens do not, since they belong to their cluster. An
 /// untouched default user counts as absent, so that it neither unlocks a secured cluster nor keeps a new one open.
-fn counts(user: &User) -> bool {
+fn is_backed_up(user: &User) -> bool {
     user.expires_ms.is_none() && (user.name != DEFAULT || *user != User::open(DEFAULT))
 }
 
@@ -65,7 +65,7 @@ impl Restored {
         let mut users = Vec::from_iter(
             dumped
                 .users()
-                .filter(|user| counts(user) && table.takes(user, existing))
+                .filter(|user| is_backed_up(user) && table.takes(user, existing))
                 .cloned(),
         );
         for user in &mut users {

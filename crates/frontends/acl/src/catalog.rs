@@ -75,10 +75,10 @@ pub(crate) struct Command {
 
 impl Command {
     fn of(spec: &Spec) -> Self {
-        let places = (0..CATEGORIES.len()).filter(|at| spec.is_in(CATEGORIES[*at]));
+        let indexes = (0..CATEGORIES.len()).filter(|at| spec.is_in(CATEGORIES[*at]));
         Self {
             name: spec.name,
-            categories: places.map(|at| 1 << at).sum(),
+            categories: indexes.map(|at| 1 << at).sum(),
         }
     }
 

@@ -108,9 +108,9 @@ impl Table {
     pub fn changed(&self, change: &Change, number: u64, wall_ms: u64) -> Result<Self, ChangeError> {
         let mut table = self.clone();
         match change {
-            Change::Set(rules) => table.put(self.ruled(rules, number)?),
+            Change::Set(rules) => table.put(self.with_rules(rules, number)?),
             Change::Token(rules, end_ms) => {
-                let mut user = self.ruled(rules, number)?;
+                let mut user = self.with_rules(rules, number)?;
                 user.expires_ms = Some(*end_ms);
                 table.put(user);
             }
@@ -121,7 +121,7 @@ impl Table {
                 };
                 table.settings.insert(0, hash);
                 table.settings.truncate(SETTINGS_MAX);
-                table.put(self.ruled(rules, number)?);
+                table.put(self.with_rules(rules, number)?);
             }
             Change::Restore(restored) => restored.apply(&mut table, number),
             Change::Delete(names) if names.iter().any(|name| name == DEFAULT) => {
@@ -153,7 +153,7 @@ impl Table {
         }
     }
 
-    fn ruled(&self, rules: &Rules, number: u64) -> Result<User, ChangeError> {
+    fn with_rules(&self, rules: &Rules, number: u64) -> Result<User, ChangeError> {
         let known = self.get(&rules.user).map(|user| User::clone(user));
         let mut user = known.unwrap_or_else(|| User::new(&rules.user, number));
         for rule in &rules.rules {

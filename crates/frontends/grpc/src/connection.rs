@@ -27,10 +27,10 @@ const STREAMS_MAX: u32 = 256;
 const WINDOW_BYTES: u32 = 256 << 10;
 const REQUEST_BYTES_MAX: usize = 16 << 20;
 /// The size limit for requests that need no login. It keeps them from using the memory for large messages.
-const STRANGER_BYTES_MAX: usize = 256;
+const UNAUTHENTICATED_BYTES_MAX: usize = 256;
 const HEADER_BYTES_MAX: u32 = 16 << 10;
 /// How long a connection may stay without a login.
-const STRANGER_MAX: Duration = Duration::from_secs(10);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time between pings, and for the answer to one.
 const PING_EVERY: Duration = Duration::from_secs(60);
 
@@ -50,7 +50,7 @@ pub async fn serve(socket: Box<dyn Socket>, space: KeySpace, node: Box<dyn Node>
         .max_header_list_size(HEADER_BYTES_MAX)
         .max_send_buffer_size(16 << 10)
         .handshake(socket);
-    let Ok(Ok(mut connection)) = timeout(STRANGER_MAX, handshake).await else {
+    let Ok(Ok(mut connection)) = timeout(LOGIN_TIMEOUT, handshake).await else {
         return;
     };
     let session = Arc::new(Session::new(node, space, Budget::new(memory)));
@@ -74,7 +74,7 @@ pub async fn serve(socket: Box<dyn Socket>, space: KeySpace, node: Box<dyn Node>
 
 /// Returns when the client turns out to be unauthenticated, or stops answering pings.
 async fn until_unwanted(session: &Session, mut pings: PingPong) {
-    sleep(STRANGER_MAX).await;
+    sleep(LOGIN_TIMEOUT).await;
     while !session
         .admit()
         .await
@@ -99,7 +99,7 @@ async fn call(
         outbox.unless_cancelled(pin!(session.admit())).await??;
         REQUEST_BYTES_MAX
     } else {
-        STRANGER_BYTES_MAX
+        UNAUTHENTICATED_BYTES_MAX
     };
     let request = request.map(|stream| Metered::new(stream, Arc::clone(&session.budget), bytes_max));
     let stream: Pending<'_, _> = match route {

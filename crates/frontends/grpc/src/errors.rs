@@ -44,10 +44,10 @@ impl Error {
     }
 
     /// A region error. The closure adds the details that the client needs to retry.
-    pub(crate) fn region(why: &str, cure: impl FnOnce(&mut errorpb::Error)) -> Self {
+    pub(crate) fn region(why: &str, details: impl FnOnce(&mut errorpb::Error)) -> Self {
         let mut error = Box::<errorpb::Error>::default();
         error.message = why.to_owned();
-        cure(&mut error);
+        details(&mut error);
         Self::Region(error)
     }
 

@@ -11,7 +11,7 @@ use crate::messages::health::{HealthCheckRequest, HealthCheckResponse, ServingSt
 use crate::outbox::Outbox;
 use crate::session::Session;
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[allow(clippy::unused_async, reason = "all methods have one form")]
 pub(crate) async fn check(
@@ -35,7 +35,7 @@ pub(crate) async fn watch(session: &Session, mut inbox: Inbox, outbox: &mut Outb
         if told.replace(status) != Some(status) {
             outbox.send(encode(&HealthCheckResponse { status })).await?;
         }
-        if let Ok(cancelled) = timeout(LOOK_EVERY, outbox.cancelled()).await {
+        if let Ok(cancelled) = timeout(POLL_INTERVAL, outbox.cancelled()).await {
             return Err(cancelled);
         }
     }

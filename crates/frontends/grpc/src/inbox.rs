@@ -66,7 +66,7 @@ struct Meter {
     /// tonic refuses a longer message.
     bytes_max: usize,
     unread: Bytes,
-    place: Place,
+    position: Position,
     /// The charges for the decoder's large buffers, each with the deadline for the rest of its message.
     reserved: Vec<(Charge, Pin<Box<Sleep>>)>,
 }
@@ -78,7 +78,7 @@ impl Metered {
             budget,
             bytes_max,
             unread: Bytes::new(),
-            place: Place::default(),
+            position: Position::default(),
             reserved: Vec::new(),
         })))
     }
@@ -102,7 +102,7 @@ impl Body for Metered {
             && deadline.as_mut().poll(context).is_ready()
         {
             return Poll::Ready(Some(Err(Status::deadline_exceeded(
-                "the rest of the request has not come",
+                "timed out waiting for the rest of the request",
             ))));
         }
         if meter.unread.is_empty() {
@@ -116,7 +116,7 @@ impl Body for Metered {
                 .release_capacity(meter.unread.len())
                 .map_err(broken)?;
         }
-        let (passed, announced) = meter.place.advance(&meter.unread);
+        let (passed, announced) = meter.position.advance(&meter.unread);
         if announced <= meter.bytes_max
             && let Some(charge) = meter.budget.charge(announced)?
         {
@@ -128,13 +128,13 @@ impl Body for Metered {
 
 /// The position within the current message.
 #[derive(Default)]
-struct Place {
+struct Position {
     prefix_bytes: usize,
     /// The bytes that are yet to come, once the prefix is whole.
     left: u32,
 }
 
-impl Place {
+impl Position {
     /// Returns how many bytes of a chunk belong to the current message, and the message's length if its prefix ends in
     /// this chunk (otherwise 0).
     fn advance(&mut self, mut chunk: &[u8]) -> (usize, usize) {
@@ -165,9 +165,10 @@ mod tests {
     fn each_length_is_seen_once_however_the_stream_is_cut() {
         let stream = [&[1, 0, 0, 1, 2][..], &[7; 258], &[0; 5], &[0, 0, 0, 0, 1, 7]].concat();
         for size in 1..=stream.len() {
-            let (mut place, mut at, mut cuts, mut lengths) = (Place::default(), 0, Vec::new(), Vec::new());
+            let (mut position, mut at, mut cuts, mut lengths) =
+                (Position::default(), 0, Vec::new(), Vec::new());
             while at < stream.len() {
-                let (passed, announced) = place.advance(&stream[at..stream.len().min(at + size)]);
+                let (passed, announced) = position.advance(&stream[at..stream.len().min(at + size)]);
                 at += passed;
                 cuts.push(at);
                 lengths.extend((announced > 0).then_some(announced));

@@ -12,7 +12,7 @@ use crate::errors::Error;
 use crate::messages::kvrpcpb::{self as pb, Assertion};
 use crate::scope::Scope;
 use crate::session::Session;
-use crate::status::misfit;
+use crate::status::unexpected_answer;
 use crate::txn::write;
 
 /// The longest that a call waits for another transaction's lock. The client then checks whether the holder is alive,
@@ -81,7 +81,7 @@ async fn lock_within(scope: &Scope<'_>, lock: &PessimisticLock, wait: Duration) 
         let left = deadline.saturating_duration_since(Instant::now());
         match scope.write(OrderedWrite::PessimisticLock(lock.clone())).await {
             Ok(OrderedAnswer::Values(values)) => return Ok(values),
-            Ok(_) => return Err(misfit().into()),
+            Ok(_) => return Err(unexpected_answer().into()),
             Err(Error::Keys(errors))
                 if !left.is_zero() && errors.iter().all(|error| error.locked.is_some()) => {}
             Err(error) => return Err(error),

@@ -8,7 +8,7 @@ use crate::errors::Error;
 use crate::messages::kvrpcpb as pb;
 use crate::scope::Scope;
 use crate::session::Session;
-use crate::status::misfit;
+use crate::status::unexpected_answer;
 
 pub(crate) async fn get(session: &Session, request: pb::RawGetRequest) -> Result<pb::RawGetResponse, Error> {
     let scope = Scope::new(session, Raw, request.context)?;
@@ -137,7 +137,7 @@ pub(crate) async fn compare_and_swap(
         bytes_max: u32::MAX,
     };
     let OrderedAnswer::Swapped { succeeded, previous } = scope.write(write).await? else {
-        return Err(misfit().into());
+        return Err(unexpected_answer().into());
     };
     Ok(pb::RawCASResponse {
         succeed: succeeded,

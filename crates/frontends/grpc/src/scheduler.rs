@@ -41,7 +41,7 @@ pub(crate) fn check_cluster(map: &Map, header: Option<pb::RequestHeader>) -> Res
 }
 
 /// The current map, after checking that the client may see it. Creates the key space if it does not exist.
-async fn look(session: &Session) -> Result<Arc<Map>, Status> {
+async fn authorized_map(session: &Session) -> Result<Arc<Map>, Status> {
     session
         .node
         .call(Call::Locate(Some(session.space)))
@@ -50,19 +50,19 @@ async fn look(session: &Session) -> Result<Arc<Map>, Status> {
     Ok(session.node.map())
 }
 
-async fn enter(session: &Session, header: Option<pb::RequestHeader>) -> Result<Arc<Map>, Status> {
-    let map = look(session).await?;
+async fn checked_map(session: &Session, header: Option<pb::RequestHeader>) -> Result<Arc<Map>, Status> {
+    let map = authorized_map(session).await?;
     check_cluster(&map, header)?;
     Ok(map)
 }
 
-/// Like `enter`, but waits for a while until the map has a region for the key.
-async fn enter_at(
+/// Like `checked_map`, but waits for a while until the map has a region for the key.
+async fn checked_map_with(
     session: &Session,
     header: Option<pb::RequestHeader>,
     key: &[u8],
 ) -> Result<Arc<Map>, Status> {
-    let (mut map, deadline) = (enter(session, header).await?, Instant::now() + REGION_WAIT);
+    let (mut map, deadline) = (checked_map(session, header).await?, Instant::now() + REGION_WAIT);
     while map.region_at(session.space, key).is_none() && Instant::now() < deadline {
         sleep(Duration::from_millis(10)).await;
         map = session.node.map();
@@ -88,7 +88,7 @@ pub(crate) async fn members(
     session: &Session,
     _: pb::GetMembersRequest,
 ) -> Result<pb::GetMembersResponse, Status> {
-    let map = look(session).await?;
+    let map = authorized_map(session).await?;
     Ok(pb::GetMembersResponse {
         header: header(&map),
         members: map
@@ -113,7 +113,7 @@ pub(crate) async fn region(
     session: &Session,
     request: pb::GetRegionRequest,
 ) -> Result<pb::GetRegionResponse, Status> {
-    let map = enter_at(session, request.header, &request.region_key).await?;
+    let map = checked_map_with(session, request.header, &request.region_key).await?;
     Ok(found(&map, map.region_at(session.space, &request.region_key)))
 }
 
@@ -121,7 +121,7 @@ pub(crate) async fn previous_region(
     session: &Session,
     request: pb::GetRegionRequest,
 ) -> Result<pb::GetRegionResponse, Status> {
-    let map = enter_at(session, request.header, &request.region_key).await?;
+    let map = checked_map_with(session, request.header, &request.region_key).await?;
     let is_meant = |pair: &&[Located]| {
         pair[1].borders.contains(&request.region_key) && pair[0].keys.end == pair[1].keys.start
     };
@@ -138,7 +138,7 @@ pub(crate) async fn region_by_id(
     session: &Session,
     request: pb::GetRegionByIDRequest,
 ) -> Result<pb::GetRegionResponse, Status> {
-    let map = enter(session, request.header).await?;
+    let map = checked_map(session, request.header).await?;
     Ok(found(
         &map,
         map.by_id(request.region_id)
@@ -150,7 +150,7 @@ pub(crate) async fn scan_regions(
     session: &Session,
     request: pb::ScanRegionsRequest,
 ) -> Result<pb::ScanRegionsResponse, Status> {
-    let map = enter_at(session, request.header, &request.start_key).await?;
+    let map = checked_map_with(session, request.header, &request.start_key).await?;
     let (region_metas, leaders) = map
         .regions_from(session.space, &request.start_key)
         .iter()
@@ -193,7 +193,7 @@ pub(crate) async fn store(
     session: &Session,
     request: pb::GetStoreRequest,
 ) -> Result<pb::GetStoreResponse, Status> {
-    let (map, id) = (enter(session, request.header).await?, request.store_id);
+    let (map, id) = (checked_map(session, request.header).await?, request.store_id);
     match stores(session, &map)
         .await
         .into_iter()
@@ -212,7 +212,7 @@ pub(crate) async fn all_stores(
     session: &Session,
     request: pb::GetAllStoresRequest,
 ) -> Result<pb::GetAllStoresResponse, Status> {
-    let map = enter(session, request.header).await?;
+    let map = checked_map(session, request.header).await?;
     let mut stores = stores(session, &map).await;
     stores.retain(|store| match store.state {
         StoreState::Tombstone => !request.exclude_tombstone_stores,
@@ -228,7 +228,7 @@ pub(crate) async fn is_bootstrapped(
     session: &Session,
     request: pb::IsBootstrappedRequest,
 ) -> Result<pb::IsBootstrappedResponse, Status> {
-    let map = enter(session, request.header).await?;
+    let map = checked_map(session, request.header).await?;
     Ok(pb::IsBootstrappedResponse {
         header: header(&map),
         bootstrapped: true,
@@ -239,7 +239,7 @@ pub(crate) async fn bootstrap(
     session: &Session,
     request: pb::BootstrapRequest,
 ) -> Result<pb::BootstrapResponse, Status> {
-    let cluster_id = enter(session, request.header).await?.cluster;
+    let cluster_id = checked_map(session, request.header).await?.cluster;
     let error = Some(pb::Error {
         r#type: pb::ErrorType::ALREADY_BOOTSTRAPPED,
         message: "the cluster is bootstrapped already".to_owned(),
@@ -253,7 +253,7 @@ pub(crate) async fn allocate_id(
     session: &Session,
     request: pb::AllocIDRequest,
 ) -> Result<pb::AllocIDResponse, Status> {
-    let map = enter(session, request.header).await?;
+    let map = checked_map(session, request.header).await?;
     Ok(pb::AllocIDResponse {
         header: header(&map),
         id: session.number(Call::AllocateId).await?,
@@ -264,7 +264,7 @@ pub(crate) async fn safe_point(
     session: &Session,
     request: pb::GetGCSafePointRequest,
 ) -> Result<pb::GetGCSafePointResponse, Status> {
-    let map = enter(session, request.header).await?;
+    let map = checked_map(session, request.header).await?;
     Ok(pb::GetGCSafePointResponse {
         header: header(&map),
         safe_point: session.number(Call::SafePoint).await?,
@@ -275,7 +275,7 @@ pub(crate) async fn set_safe_point(
     session: &Session,
     request: pb::UpdateGCSafePointRequest,
 ) -> Result<pb::UpdateGCSafePointResponse, Status> {
-    let map = enter(session, request.header).await?;
+    let map = checked_map(session, request.header).await?;
     let call = Call::ChangeSafePoint(SafePointCommand::Set {
         to: request.safe_point,
     });
@@ -289,7 +289,7 @@ pub(crate) async fn hold_safe_point(
     session: &Session,
     request: pb::UpdateServiceGCSafePointRequest,
 ) -> Result<pb::UpdateServiceGCSafePointResponse, Status> {
-    let map = enter(session, request.header).await?;
+    let map = checked_map(session, request.header).await?;
     let call = Call::ChangeSafePoint(SafePointCommand::Hold {
         service: request.service_id,
         at: request.safe_point,
@@ -310,7 +310,7 @@ pub(crate) async fn etcd_range(
     if !request.key.ends_with(b"/tidb/store/gcworker/saved_safe_point") {
         return Err(Status::unimplemented("Quorate does not serve etcd's keys"));
     }
-    let cluster_id = look(session).await?.cluster;
+    let cluster_id = authorized_map(session).await?.cluster;
     Ok(etcd::RangeResponse {
         header: Some(etcd::ResponseHeader { cluster_id }),
     })
@@ -320,7 +320,7 @@ pub(crate) async fn etcd_members(
     session: &Session,
     _: etcd::MemberListRequest,
 ) -> Result<etcd::MemberListResponse, Status> {
-    let map = look(session).await?;
+    let map = authorized_map(session).await?;
     let members = map
         .stores
         .keys()

@@ -20,7 +20,7 @@ use crate::map::{Map, borders};
 use crate::messages::errorpb::{EpochNotMatch, KeyNotInRegion, NotLeader, RegionNotFound, StoreNotMatch};
 use crate::messages::kvrpcpb::{APIVersion, Context, KvPair};
 use crate::session::Session;
-use crate::status::misfit;
+use crate::status::unexpected_answer;
 
 /// A call with a longer answer waits for a permit, and is then repeated without the limit.
 const SHORT_BYTES_MAX: u32 = 256 << 10;
@@ -118,7 +118,7 @@ impl<'a> Scope<'a> {
         while let Some(range) = left {
             left = match self.write(write(range)).await {
                 Ok(OrderedAnswer::Step { rest }) => rest,
-                Ok(_) => return Err(misfit().into()),
+                Ok(_) => return Err(unexpected_answer().into()),
                 Err(Error::Region(error)) if has_begun => {
                     return Err(Status::unknown(format!(
                         "only a part of the range was done: {}",
@@ -162,7 +162,7 @@ impl<'a> Scope<'a> {
     pub(crate) async fn get(&self, read: OrderedRead) -> Result<Vec<KvPair>, Error> {
         let keys = read.keys().to_vec();
         let OrderedAnswer::Values(values) = self.read(read).await? else {
-            return Err(misfit().into());
+            return Err(unexpected_answer().into());
         };
         Ok(keys.into_iter().zip(values).filter_map(pair).collect())
     }
@@ -187,7 +187,7 @@ impl<'a> Scope<'a> {
             let answer = self.read(read(Scan { range, ..scan })).await?;
             let bytes = answer.bytes();
             let OrderedAnswer::Page(page) = answer else {
-                return Err(misfit().into());
+                return Err(unexpected_answer().into());
             };
             if self.space == KeySpace::Raw && page.stop == Stop::Budget {
                 return Err(too_many_pairs());
@@ -224,23 +224,20 @@ impl<'a> Scope<'a> {
             start: start_key,
             end: end_key,
         } = borders(self.space, region);
-        let cure = KeyNotInRegion {
+        let details = KeyNotInRegion {
             key: key.clone(),
             region_id: self.context.region_id,
             start_key,
             end_key,
         };
-        Error::region(
-            "a key lies in another region: group the keys by region",
-            |error| {
-                error.key_not_in_region = Some(cure);
-            },
-        )
+        Error::region("a key is in another region: group the keys by region", |error| {
+            error.key_not_in_region = Some(details);
+        })
     }
 
     fn refused(&self, errors: Vec<OrderedError>, subject: &Subject) -> Error {
         match &errors[..] {
-            [] => misfit().into(),
+            [] => unexpected_answer().into(),
             [OrderedError::OutsideShard { key, shard }] => self.outside(key, shard),
             _ => Error::Keys(
                 errors
@@ -256,38 +253,38 @@ impl<'a> Scope<'a> {
 fn check_region(map: &Map, space: KeySpace, context: &Context) -> Result<KeyRange, Error> {
     let region_id = context.region_id;
     if let Some(peer) = context.peer.as_ref().filter(|peer| peer.store_id != map.own.0) {
-        let cure = StoreNotMatch {
+        let details = StoreNotMatch {
             request_store_id: peer.store_id,
             actual_store_id: map.own.0,
         };
         return Err(Error::region("this is another store", |error| {
-            error.store_not_match = Some(cure)
+            error.store_not_match = Some(details)
         }));
     }
     let Some(located) = map.by_id(region_id) else {
-        let cure = RegionNotFound { region_id };
+        let details = RegionNotFound { region_id };
         return Err(Error::region("this store knows no such region", |error| {
-            error.region_not_found = Some(cure)
+            error.region_not_found = Some(details)
         }));
     };
     if located.space != space {
-        let cure = match map.address(map.own, space) {
+        let details = match map.address(map.own, space) {
             Some(address) => format!("connect to {address}"),
             None => format!("give the node --grpc-{space}, and connect there"),
         };
         let other = located.space;
         return Err(Error::invalid(format!(
-            "region {region_id} has {other} keys; for {space} calls, {cure}"
+            "region {region_id} has {other} keys; for {space} calls, {details}"
         )));
     }
     let leader = map.leader(located);
     if leader.store_id != map.own.0 && !takes_replica(context) {
-        let cure = NotLeader {
+        let details = NotLeader {
             region_id,
             leader: Some(leader),
         };
         return Err(Error::region("another store leads the region", |error| {
-            error.not_leader = Some(cure)
+            error.not_leader = Some(details)
         }));
     }
     let (known, version) = (
@@ -301,11 +298,11 @@ fn check_region(map: &Map, space: KeySpace, context: &Context) -> Result<KeyRang
             .regions_from(space, &located.borders.start)
             .iter()
             .take(count as usize);
-        let cure = EpochNotMatch {
+        let details = EpochNotMatch {
             current_regions: regions.map(|located| map.describe(located)).collect(),
         };
         return Err(Error::region("the region has another version", |error| {
-            error.epoch_not_match = Some(cure)
+            error.epoch_not_match = Some(details)
         }));
     }
     Ok(located.keys.clone())
@@ -345,7 +342,7 @@ fn subject(write: &OrderedWrite) -> Subject {
 fn ordered(done: Done) -> Result<OrderedAnswer, Error> {
     match done {
         Done::Answer(Answer::Ordered(answer)) => Ok(*answer),
-        _ => Err(misfit().into()),
+        _ => Err(unexpected_answer().into()),
     }
 }
 

@@ -12,7 +12,7 @@ use tonic::Status;
 
 use crate::budget::Budget;
 use crate::map::Map;
-use crate::status::{failure, misfit};
+use crate::status::{failure, unexpected_answer};
 use crate::timer::Ending;
 
 /// A boxed future.
@@ -64,7 +64,7 @@ impl Session {
     pub(crate) async fn number(&self, call: Call) -> Result<u64, Status> {
         match self.node.call(call).await.map_err(failure)? {
             Done::Answer(Answer::Int(number)) => Ok(number as u64),
-            _ => Err(misfit()),
+            _ => Err(unexpected_answer()),
         }
     }
 }

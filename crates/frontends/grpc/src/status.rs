@@ -18,8 +18,8 @@ pub(crate) fn failure(Failed { fault, text, .. }: Failed) -> Status {
 }
 
 /// The status for an answer from the store that has the wrong type.
-pub(crate) fn misfit() -> Status {
-    Status::internal("the store's answer does not fit the call")
+pub(crate) fn unexpected_answer() -> Status {
+    Status::internal("the store's answer has the wrong type for this call")
 }
 
 /// The status for an HTTP/2 error. Not `CANCELLED`, which tonic would take for the end of a request, and run it.

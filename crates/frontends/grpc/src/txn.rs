@@ -12,7 +12,7 @@ use crate::errors::{Error, lock_info, locked};
 use crate::messages::kvrpcpb::{self as pb, Action, Op, PessimisticAction};
 use crate::scope::Scope;
 use crate::session::Session;
-use crate::status::misfit;
+use crate::status::unexpected_answer;
 
 pub(crate) async fn get(session: &Session, request: pb::GetRequest) -> Result<pb::GetResponse, Error> {
     let scope = Scope::new(session, Txn, request.context)?;
@@ -175,7 +175,7 @@ pub(crate) async fn heartbeat(
         ttl_ms: request.advise_lock_ttl,
     };
     let TxnStatus::Locked(lock) = status(session, request.context, heartbeat).await? else {
-        return Err(misfit().into());
+        return Err(unexpected_answer().into());
     };
     Ok(pb::TxnHeartBeatResponse {
         lock_ttl: lock.ttl_ms,
@@ -235,7 +235,7 @@ pub(crate) async fn scan_locks(
             limit,
         };
         let OrderedAnswer::Locks { locks, rest } = scope.read(read).await? else {
-            return Err(misfit().into());
+            return Err(unexpected_answer().into());
         };
         scope.keep(
             locks
@@ -275,7 +275,7 @@ async fn status(
 ) -> Result<TxnStatus, Error> {
     match Scope::new(session, Txn, context)?.write(write).await? {
         OrderedAnswer::Status(status) => Ok(status),
-        _ => Err(misfit().into()),
+        _ => Err(unexpected_answer().into()),
     }
 }
 

@@ -21,11 +21,11 @@ struct Worker {
     poll: mio::Poll,
 }
 
-fn node(places: usize, patience: Duration) -> (Line, Worker) {
+fn node(permits: usize, wait_max: Duration) -> (Dispatcher, Worker) {
     let poll = mio::Poll::new().unwrap();
-    let (inlet, calls) = Calls::new(3, Arc::new(Waker::new(poll.registry(), mio::Token(0)).unwrap()));
+    let (sender, calls) = Calls::new(3, Arc::new(Waker::new(poll.registry(), mio::Token(0)).unwrap()));
     (
-        Line::new(vec![inlet], places, patience),
+        Dispatcher::new(vec![sender], permits, wait_max),
         Worker {
             calls,
             access: Access::default(),
@@ -37,7 +37,7 @@ fn node(places: usize, patience: Duration) -> (Line, Worker) {
 impl Worker {
     fn turn(&mut self) -> Vec<Step> {
         self.calls.receive();
-        self.calls.advance(&Scene {
+        self.calls.advance(&CallContext {
             access: &self.access,
             routes: &[],
             replicas: None,
@@ -87,12 +87,12 @@ impl Worker {
     }
 }
 
-async fn changes(line: &Line, user: Option<&str>, count: usize) -> Result<Outcomes, Failed> {
+async fn changes(dispatcher: &Dispatcher, user: Option<&str>, count: usize) -> Result<Outcomes, Failed> {
     let caller = Caller {
         address: "[::1]:5".parse().unwrap(),
         login: user.map(|user| super::Proof::Password((user.into(), Digest::of(b"secret")))),
     };
-    line.stream(caller, vec![CHANGE; count]).await
+    dispatcher.stream(caller, vec![CHANGE; count]).await
 }
 
 async fn fault(outcomes: &mut Outcomes) -> Fault {
@@ -107,53 +107,53 @@ fn waits(future: impl Future) -> bool {
 
 #[tokio::test]
 async fn a_place_is_free_only_when_both_ends_are_done() {
-    let (line, mut worker) = node(1, LONG);
-    let first = changes(&line, None, 1).await.unwrap();
+    let (dispatcher, mut worker) = node(1, LONG);
+    let first = changes(&dispatcher, None, 1).await.unwrap();
     let id = worker.submitted();
     drop(first);
     assert!(
-        waits(changes(&line, None, 1)),
+        waits(changes(&dispatcher, None, 1)),
         "callers that go away would fill the store"
     );
     worker.complete(id, 1);
 
-    let second = changes(&line, None, 1).await.unwrap();
+    let second = changes(&dispatcher, None, 1).await.unwrap();
     let id = worker.submitted();
     worker.complete(id, 2);
     assert!(
-        waits(changes(&line, None, 1)),
+        waits(changes(&dispatcher, None, 1)),
         "unread outcomes would fill the memory"
     );
     drop(second);
-    assert!(!waits(changes(&line, None, 1)));
+    assert!(!waits(changes(&dispatcher, None, 1)));
 }
 
 #[tokio::test]
 async fn callers_of_a_stuck_or_ended_worker_learn_whether_anything_can_have_happened() {
-    let (line, mut worker) = node(1, Duration::from_millis(1));
-    let mut first = changes(&line, None, 2).await.unwrap();
+    let (dispatcher, mut worker) = node(1, Duration::from_millis(1));
+    let mut first = changes(&dispatcher, None, 2).await.unwrap();
     assert_eq!(fault(&mut first).await, Fault::Unknown);
     assert_eq!(first.next().await, None);
     assert_eq!(
-        changes(&line, None, 1).await.err().unwrap().fault,
+        changes(&dispatcher, None, 1).await.err().unwrap().fault,
         Fault::Unavailable
     );
     assert!(worker.turn().is_empty(), "what was given up does not begin");
 
-    let (line, worker) = node(2, LONG);
-    let mut last = changes(&line, None, 1).await.unwrap();
+    let (dispatcher, worker) = node(2, LONG);
+    let mut last = changes(&dispatcher, None, 1).await.unwrap();
     drop(worker);
     assert_eq!(fault(&mut last).await, Fault::Unknown);
     assert_eq!(
-        changes(&line, None, 1).await.err().unwrap().fault,
+        changes(&dispatcher, None, 1).await.err().unwrap().fault,
         Fault::Unavailable
     );
 }
 
 #[tokio::test]
 async fn a_stream_goes_at_the_pace_of_its_caller_and_ends_with_it() {
-    let (line, mut worker) = node(1, LONG);
-    let mut outcomes = changes(&line, None, 100).await.unwrap();
+    let (dispatcher, mut worker) = node(1, LONG);
+    let mut outcomes = changes(&dispatcher, None, 100).await.unwrap();
     for config in 1..=3 {
         assert!(worker.is_woken());
         let id = worker.submitted();
@@ -163,15 +163,15 @@ async fn a_stream_goes_at_the_pace_of_its_caller_and_ends_with_it() {
     }
     drop(outcomes);
     assert!(worker.turn().is_empty());
-    assert_eq!(line.places.available_permits(), 1);
+    assert_eq!(dispatcher.permits.available_permits(), 1);
 }
 
 #[tokio::test]
 async fn a_call_that_is_cancelled_during_its_login_does_nothing_but_a_wrong_guess_is_noted() {
-    let (line, mut worker) = node(1, LONG);
+    let (dispatcher, mut worker) = node(1, LONG);
     worker.set_user("ann", "on >secret +@all");
     for hash in [RIGHT, WRONG] {
-        let outcomes = changes(&line, Some("ann"), 1).await.unwrap();
+        let outcomes = changes(&dispatcher, Some("ann"), 1).await.unwrap();
         let id = worker.hashing();
         drop(outcomes);
         worker.calls.hashed(id, Some(hash));
@@ -179,15 +179,15 @@ async fn a_call_that_is_cancelled_during_its_login_does_nothing_but_a_wrong_gues
             assert_eq!(worker.refused(), "auth");
         }
         assert!(worker.turn().is_empty());
-        assert_eq!(line.places.available_permits(), 1);
+        assert_eq!(dispatcher.permits.available_permits(), 1);
     }
 }
 
 #[tokio::test]
 async fn each_request_is_judged_by_the_users_of_its_moment() {
-    let (line, mut worker) = node(1, LONG);
+    let (dispatcher, mut worker) = node(1, LONG);
     worker.set_user("ann", "on >secret +quorate|place");
-    let mut outcomes = changes(&line, Some("ann"), 4).await.unwrap();
+    let mut outcomes = changes(&dispatcher, Some("ann"), 4).await.unwrap();
     let id = worker.hashing();
     worker.calls.hashed(id, None);
     assert_eq!(fault(&mut outcomes).await, Fault::Refused);
@@ -210,8 +210,8 @@ async fn each_request_is_judged_by_the_users_of_its_moment() {
 /// U1
 #[tokio::test]
 async fn nothing_begins_while_the_users_may_be_out_of_date() {
-    let (line, mut worker) = node(1, LONG);
-    let mut outcomes = changes(&line, None, 2).await.unwrap();
+    let (dispatcher, mut worker) = node(1, LONG);
+    let mut outcomes = changes(&dispatcher, None, 2).await.unwrap();
     worker.access.standing = Standing::InDoubt;
     assert!(worker.turn().is_empty() && waits(outcomes.next()));
     worker.access.standing = Standing::CutOff;

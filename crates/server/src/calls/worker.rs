@@ -15,8 +15,8 @@ use quorate_api::{
 use quorate_proto::{KeySpace, Subject};
 use quorate_store::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode, ShardRoute};
 
-use super::{Call, Inlet, Proof};
-use crate::users::logins::Guess;
+use super::{Call, CallSender, Proof};
+use crate::users::logins::Credentials;
 
 /// Request ids from this one on belong to no client connection. The id of a call has the worker in its low bits, and a
 /// wrapping counter above them.
@@ -39,16 +39,16 @@ pub(crate) struct Calls {
     is_woken: Arc<AtomicBool>,
     /// Calls that can advance, or that wait for the users to be confirmed, for the cluster version, or for their caller
     /// to take an outcome.
-    waiting: Vec<Taken>,
-    hashing: BTreeMap<RequestId, Taken>,
-    in_store: BTreeMap<RequestId, (Taken, Expected)>,
-    surveying: BTreeMap<RequestId, Taken>,
+    waiting: Vec<ActiveCall>,
+    hashing: BTreeMap<RequestId, ActiveCall>,
+    in_store: BTreeMap<RequestId, (ActiveCall, Expected)>,
+    surveying: BTreeMap<RequestId, ActiveCall>,
     worker: u64,
     last_number: u64,
 }
 
 /// The node state that is needed to authorize and route requests.
-pub(crate) struct Scene<'a> {
+pub(crate) struct CallContext<'a> {
     pub(crate) access: &'a Access,
     pub(crate) routes: &'a [ShardRoute],
     pub(crate) replicas: Option<u8>,
@@ -65,7 +65,7 @@ pub(crate) enum Step {
     Hash {
         id: RequestId,
         host: String,
-        guess: Guess,
+        credentials: Credentials,
     },
     /// Record in `ACL LOG` that the client at `peer` was refused.
     Refused { refusal: Refusal, peer: String },
@@ -80,7 +80,7 @@ pub(crate) enum Step {
 }
 
 impl Calls {
-    pub(crate) fn new(worker: usize, waker: Arc<Waker>) -> (Inlet, Self) {
+    pub(crate) fn new(worker: usize, waker: Arc<Waker>) -> (CallSender, Self) {
         assert!(worker < 1 << WORKER_BITS, "worker {worker} fits into an id");
         let (sender, queue) = channel();
         let is_woken = Arc::<AtomicBool>::default();
@@ -95,7 +95,7 @@ impl Calls {
             last_number: 0,
         };
         (
-            Inlet {
+            CallSender {
                 queue: sender,
                 waker,
                 is_woken,
@@ -108,7 +108,7 @@ impl Calls {
     pub(crate) fn receive(&mut self) {
         self.is_woken.swap(false, Ordering::AcqRel);
         while let Ok(call) = self.queue.try_recv() {
-            self.waiting.push(Taken {
+            self.waiting.push(ActiveCall {
                 call,
                 hash: None,
                 audit: None,
@@ -122,95 +122,101 @@ impl Calls {
     }
 
     /// Starts the next request of each call that can advance. Drops the calls that are finished or cancelled.
-    pub(crate) fn advance(&mut self, scene: &Scene<'_>) -> Vec<Step> {
+    pub(crate) fn advance(&mut self, context: &CallContext<'_>) -> Vec<Step> {
         let mut steps = Vec::new();
-        for mut taken in std::mem::take(&mut self.waiting) {
-            let Some(request) = taken.call.requests.front() else {
+        for mut active in std::mem::take(&mut self.waiting) {
+            let Some(request) = active.call.requests.front() else {
                 continue;
             };
-            if taken.call.outcomes.is_closed() {
+            if active.call.outcomes.is_closed() {
                 // A wrong password is recorded even if the caller did not wait for the answer.
-                if taken.hash.is_some() {
-                    let _ = taken.examine(request, scene, &mut steps);
+                if active.hash.is_some() {
+                    let _ = active.authorize(request, context, &mut steps);
                 }
                 continue;
             }
-            if taken.call.outcomes.capacity() == 0 {
-                self.waiting.push(taken);
+            if active.call.outcomes.capacity() == 0 {
+                self.waiting.push(active);
                 continue;
             }
-            if scene.awaits_version && matches!(request, Request::Ordered(_)) {
+            if context.awaits_version && matches!(request, Request::Ordered(_)) {
                 // Half of the time is left for the request itself, or for the refusal to reach its caller.
-                let since_ms = *taken.awaits_version_since_ms.get_or_insert(scene.wall_ms);
-                if scene.wall_ms.abs_diff(since_ms) < u64::from(scene.timeout_ms / 2) {
-                    self.waiting.push(taken);
+                let since_ms = *active.awaits_version_since_ms.get_or_insert(context.wall_ms);
+                if context.wall_ms.abs_diff(since_ms) < u64::from(context.timeout_ms / 2) {
+                    self.waiting.push(active);
                     continue;
                 }
             }
-            match taken.examine(request, scene, &mut steps) {
-                Ok(Verdict::Waits) => self.waiting.push(taken),
-                Ok(Verdict::NeedsHash(guess)) => {
+            match active.authorize(request, context, &mut steps) {
+                Ok(Verdict::Waits) => self.waiting.push(active),
+                Ok(Verdict::NeedsHash(credentials)) => {
                     // The same format as for RESP connections, so that a host has one login limit across all front
                     // ends.
-                    let address = taken.call.caller.address.to_string();
+                    let address = active.call.caller.address.to_string();
                     let host = address.rsplit_once(':').map_or("", |(host, _)| host).to_owned();
                     let id = self.next_id();
-                    steps.push(Step::Hash { id, host, guess });
-                    self.hashing.insert(id, taken);
+                    steps.push(Step::Hash {
+                        id,
+                        host,
+                        credentials,
+                    });
+                    self.hashing.insert(id, active);
                 }
-                Ok(Verdict::Allowed(login)) => steps.extend(self.begin(taken, &login, scene)),
+                Ok(Verdict::Allowed(login)) => steps.extend(self.begin(active, &login, context)),
                 Err(denied) => {
-                    taken.call.requests.pop_front();
-                    self.answer(taken, Err(denied.into()));
+                    active.call.requests.pop_front();
+                    self.answer(active, Err(denied.into()));
                 }
             }
         }
         steps
     }
 
-    fn begin(&mut self, mut taken: Taken, login: &Login, scene: &Scene<'_>) -> Option<Step> {
-        let request = taken.call.requests.pop_front()?;
+    fn begin(&mut self, mut active: ActiveCall, login: &Login, context: &CallContext<'_>) -> Option<Step> {
+        let request = active.call.requests.pop_front()?;
         if let Request::Survey(subject) = request {
             let id = self.next_id();
-            self.surveying.insert(id, taken);
+            self.surveying.insert(id, active);
             return Some(Step::Survey { id, subject });
         }
-        let by = || who(login.user().name(), taken.call.caller.address);
-        taken.audit = request
+        let by = || who(login.user().name(), active.call.caller.address);
+        active.audit = request
             .audited()
             .map(|command| Audit::new(by(), command.split(' ').map(str::as_bytes)));
-        let (mut read_from, mut room, mut wanted) = (ReadFrom::Leader, None, None);
+        let (mut read_from, mut answer_bytes_max, mut wanted) = (ReadFrom::Leader, None, None);
         if let Request::Ordered(call) = &request {
-            let checked = if scene.knows_ordered_keys {
+            let checked = if context.knows_ordered_keys {
                 call.check()
-            } else if scene.awaits_version {
+            } else if context.awaits_version {
                 Err(Fault::Unavailable.because(NEW_CLUSTER))
             } else {
                 Err(Fault::Unavailable.because(OLD_NODES))
             };
             if let Err(failed) = checked {
-                self.answer(taken, Err(failed));
+                self.answer(active, Err(failed));
                 return None;
             }
             match *call {
-                ordered::Call::Read { from, bytes_max, .. } => (read_from, room) = (from, bytes_max),
+                ordered::Call::Read { from, bytes_max, .. } => {
+                    (read_from, answer_bytes_max) = (from, bytes_max)
+                }
                 ordered::Call::Locate(space) => wanted = space,
                 _ => {}
             }
         }
-        let prepared = match request.prepare(scene.routes, scene.replicas) {
+        let prepared = match request.prepare(context.routes, context.replicas) {
             Ok(Some(prepared)) => prepared,
             ended => {
-                self.answer(taken, ended.map(|_| Done::Ok).map_err(Into::into));
+                self.answer(active, ended.map(|_| Done::Ok).map_err(Into::into));
                 return wanted.map(Step::Want);
             }
         };
         // Logged first, because the request may take effect even if this node dies.
-        if let Some(audit) = &taken.audit {
+        if let Some(audit) = &active.audit {
             audit.log("begun");
         }
         let id = self.next_id();
-        self.in_store.insert(id, (taken, prepared.expected));
+        self.in_store.insert(id, (active, prepared.expected));
         let request = Box::new(ClientRequest {
             id,
             stream: id.0,
@@ -219,9 +225,9 @@ impl Calls {
             session: None,
             mode: RouteMode::Proxy,
             read_from,
-            timeout_ms: scene.timeout_ms,
+            timeout_ms: context.timeout_ms,
         });
-        Some(match room {
+        Some(match answer_bytes_max {
             Some(bytes_max) => Step::ReadWithin(request, bytes_max),
             None => Step::Submit(request),
         })
@@ -229,15 +235,15 @@ impl Calls {
 
     /// Continues a login with the password's hash. `None` means that the node refused to hash it (too many logins).
     pub(crate) fn hashed(&mut self, id: RequestId, hash: Option<SlowHash>) {
-        let Some(mut taken) = self.hashing.remove(&id) else {
+        let Some(mut active) = self.hashing.remove(&id) else {
             return;
         };
-        taken.hash = hash;
+        active.hash = hash;
         if hash.is_none() {
-            taken.call.requests.pop_front();
-            return self.answer(taken, Err(Denied::TooManyLogins.into()));
+            active.call.requests.pop_front();
+            return self.answer(active, Err(Denied::TooManyLogins.into()));
         }
-        self.waiting.push(taken);
+        self.waiting.push(active);
     }
 
     /// Whether a call waits for the outcome of this request.
@@ -247,32 +253,32 @@ impl Calls {
 
     /// Takes the store's outcome.
     pub(crate) fn complete(&mut self, id: RequestId, outcome: ClientOutcome) {
-        if let Some((taken, expected)) = self.in_store.remove(&id) {
-            self.answer(taken, expected.read(outcome));
+        if let Some((active, expected)) = self.in_store.remove(&id) {
+            self.answer(active, expected.read(outcome));
         }
     }
 
     pub(crate) fn surveyed(&mut self, id: RequestId, outcome: Outcome) {
-        if let Some(taken) = self.surveying.remove(&id) {
-            self.answer(taken, outcome);
+        if let Some(active) = self.surveying.remove(&id) {
+            self.answer(active, outcome);
         }
     }
 
     /// Ends a read that the store has deferred because its answer is too long. The store drops the read at its next
     /// tick, since no connection claims it.
     pub(crate) fn too_long(&mut self, id: RequestId) {
-        if let Some((taken, _)) = self.in_store.remove(&id) {
-            self.answer(taken, Ok(Done::TooLong));
+        if let Some((active, _)) = self.in_store.remove(&id) {
+            self.answer(active, Ok(Done::TooLong));
         }
     }
 
-    fn answer(&mut self, mut taken: Taken, outcome: Outcome) {
-        if let Some(audit) = taken.audit.take() {
+    fn answer(&mut self, mut active: ActiveCall, outcome: Outcome) {
+        if let Some(audit) = active.audit.take() {
             audit.log(outcome.as_ref().err().map_or("ok", |failed| &failed.text));
         }
         // The channel had capacity when the request started, so this fails only if the caller has gone.
-        if taken.call.outcomes.try_send(outcome).is_ok() && !taken.call.requests.is_empty() {
-            self.waiting.push(taken);
+        if active.call.outcomes.try_send(outcome).is_ok() && !active.call.requests.is_empty() {
+            self.waiting.push(active);
         }
     }
 
@@ -291,7 +297,7 @@ impl Calls {
 }
 
 /// A call that a worker has received.
-struct Taken {
+struct ActiveCall {
     call: Call,
     /// The hash of the caller's password.
     hash: Option<SlowHash>,
@@ -303,35 +309,35 @@ struct Taken {
 
 enum Verdict {
     Waits,
-    NeedsHash(Guess),
+    NeedsHash(Credentials),
     Allowed(Login),
 }
 
-impl Taken {
+impl ActiveCall {
     /// Authenticates the caller and authorizes the request. No login is kept between requests, so none survives a
     /// password change or the moment when an open cluster gets users (U3).
-    fn examine(
+    fn authorize(
         &self,
         request: &Request,
-        scene: &Scene<'_>,
+        context: &CallContext<'_>,
         steps: &mut Vec<Step>,
     ) -> Result<Verdict, Denied> {
-        if scene.access.admission()? == Admission::Later {
+        if context.access.admission()? == Admission::Later {
             return Ok(Verdict::Waits);
         }
         let login = match &self.call.caller.login {
-            None => Login::without_password(&scene.access.users).ok_or(Denied::NoLogin)?,
-            Some(Proof::Certificate(name)) => scene
+            None => Login::without_password(&context.access.users).ok_or(Denied::NoLogin)?,
+            Some(Proof::Certificate(name)) => context
                 .access
                 .log_in_by_certificate(name.as_bytes())
                 .ok_or_else(|| {
                     steps.push(self.refused("auth", b"AUTH", name.as_bytes()));
                     Denied::WrongPassword
                 })?,
-            Some(Proof::Password(guess @ (name, _))) => {
-                match scene.access.log_in(name, self.hash, scene.wall_ms) {
+            Some(Proof::Password(credentials @ (name, _))) => {
+                match context.access.log_in(name, self.hash, context.wall_ms) {
                     Attempt::Accepted(login) => login,
-                    Attempt::NeedsHash => return Ok(Verdict::NeedsHash(guess.clone())),
+                    Attempt::NeedsHash => return Ok(Verdict::NeedsHash(credentials.clone())),
                     Attempt::Rejected => {
                         steps.push(self.refused("auth", b"AUTH", name));
                         return Err(Denied::WrongPassword);

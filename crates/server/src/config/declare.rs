@@ -39,7 +39,7 @@ macro_rules! settings {
         $key:ident: $given:ty
             $(= $told_default:literal $(, in $told_range:literal)?)?
             $(
-                as $held:ty = $default:expr $(=> $default_words:literal)?
+                as $used:ty = $default:expr $(=> $default_words:literal)?
                 $(, in $range:expr $(=> $begin:literal)?)?
             )?
         ;
@@ -96,7 +96,7 @@ macro_rules! settings {
         #[derive(Clone, PartialEq, Debug)]
         #[allow(missing_docs, reason = "the declarations have the texts")]
         pub struct Settings {
-            $($($(pub $key: $held,)?)+)+
+            $($($(pub $key: $used,)?)+)+
         }
 
         impl Settings {
@@ -112,7 +112,7 @@ macro_rules! settings {
                     )?;)?
                 )?)+)+
                 Ok(Self {
-                    $($($($key: $crate::config::declare::held::<$given, $held>(stringify!($key), $key)?,)?)+)+
+                    $($($($key: $crate::config::declare::convert::<$given, $used>(stringify!($key), $key)?,)?)+)+
                 })
             }
         }
@@ -238,9 +238,9 @@ pub(super) fn check<T: PartialOrd + Display>(
 }
 
 /// Converts a parsed value to the type that the node uses.
-pub(super) fn held<Given, Held>(name: &'static str, value: Given) -> Result<Held, ConfigError>
+pub(super) fn convert<Given, Used>(name: &'static str, value: Given) -> Result<Used, ConfigError>
 where
-    Given: Clone + Display + TryInto<Held, Error: Display>,
+    Given: Clone + Display + TryInto<Used, Error: Display>,
 {
     value.clone().try_into().map_err(|error| ConfigError::Invalid {
         name,

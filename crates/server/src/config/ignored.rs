@@ -38,7 +38,7 @@ impl ServerConfig {
             ),
             (
                 "plain_peers",
-                self.plain_peers && !self.security.locks_peers(),
+                self.plain_peers && !self.security.authenticates_peers(),
                 "without --cluster-secret-file or --tls-ca no peer encrypts",
             ),
             ("replace_after_s", !self.schedule, "schedule is off"),

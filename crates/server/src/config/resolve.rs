@@ -95,7 +95,7 @@ impl ServerConfig {
     }
 
     /// Fails if an advertised address was guessed, which is allowed only for a node without peers.
-    pub(crate) fn check_told(&self) -> Result<(), ConfigError> {
+    pub(crate) fn check_advertised(&self) -> Result<(), ConfigError> {
         match self.guessed.first() {
             None => Ok(()),
             Some(&name) => Err(unreachable(name, "0.0.0.0")),
@@ -232,7 +232,7 @@ fn grpc_port(
 ) -> Result<Option<GrpcPort>, ConfigError> {
     let [name, told_name] = grpc_settings(space);
     let listen: SocketAddr = match (listen, &told) {
-        (Some(listen), _) => super::declare::held(name, listen)?,
+        (Some(listen), _) => super::declare::convert(name, listen)?,
         (None, Some(told)) => return Err(invalid(told_name, told, &format!("it needs {name}"))),
         (None, None) => return Ok(None),
     };
@@ -269,7 +269,7 @@ fn check_distinct_grpc(settings: &Settings, ports: &[GrpcPort]) -> Result<(), Co
 }
 
 /// An advertised address.
-struct Told {
+struct Advertised {
     address: HostPort,
     is_guessed: bool,
 }
@@ -281,7 +281,7 @@ fn advertised(
     value: Option<HostPort>,
     bound: SocketAddr,
     is_alone: bool,
-) -> Result<Told, ConfigError> {
+) -> Result<Advertised, ConfigError> {
     let is_given = value.is_some();
     let address = value.unwrap_or_else(|| bound.into());
     let is_usable = address
@@ -289,14 +289,14 @@ fn advertised(
         .parse::<std::net::IpAddr>()
         .map_or(true, |ip| !ip.is_unspecified());
     if is_usable {
-        return Ok(Told {
+        return Ok(Advertised {
             address,
             is_guessed: false,
         });
     }
     let machine = (is_alone && !is_given).then(machine_name).flatten();
     let host = machine.ok_or_else(|| unreachable(name, &address.to_string()))?;
-    Ok(Told {
+    Ok(Advertised {
         address: HostPort { host, ..address },
         is_guessed: true,
     })

@@ -90,7 +90,7 @@ impl Security {
         let tls_listen = layer
             .tls_listen
             .clone()
-            .map(|address| super::declare::held("tls_listen", address));
+            .map(|address| super::declare::convert("tls_listen", address));
         let mut security = Self {
             files,
             tls_listen: tls_listen.transpose()?,
@@ -113,7 +113,7 @@ impl Security {
     fn join(&mut self, nodes: &str, token: Option<&Secret>) -> Result<HostPorts, ConfigError> {
         let unusable = |why| ConfigError::Unusable(format!("--join: {why}"));
         let login = match token {
-            Some(_) if !self.locks_peers() => {
+            Some(_) if !self.authenticates_peers() => {
                 return Err(ConfigError::Missing {
                     what: "the cluster's secret or authority",
                     cure: "with --join-token a node needs --cluster-secret-file or --tls-ca, as the others have it",
@@ -154,7 +154,7 @@ impl Security {
     }
 
     /// Whether peers must authenticate.
-    pub(crate) fn locks_peers(&self) -> bool {
+    pub(crate) fn authenticates_peers(&self) -> bool {
         self.files.secret.is_some() || self.files.authority.is_some()
     }
 

@@ -267,7 +267,7 @@ settings! {
         ///
         /// If clocks drift more, reads under a lease may be stale.
         clock_drift_max: Share as f64 = 0.01, in 0.0..=0.5;
-        /// Time without requests after which a shard sleeps: it sends no heartbeats of its own. 0: never.
+        /// Time without requests after which a shard hibernates: it sends no heartbeats of its own. 0: never.
         ///
         /// See [operations.md](operations.md#idle-shards).
         #[arg(hide_short_help = true)]

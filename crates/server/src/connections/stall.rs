@@ -100,7 +100,7 @@ impl Connections {
 
     /// Checks the connections that wait for their client. Called every tick.
     pub(crate) fn tick(&mut self, now_us: u64, registry: &Registry) {
-        self.look_at_newcomers(now_us, registry);
+        self.check_newcomers(now_us, registry);
         for at in std::mem::take(&mut self.watched) {
             let (ahead_max, all_held_bytes) = (self.ahead_max(at), self.held + self.held_by_others);
             let Some(connection) = self.get(at) else { continue };
@@ -123,8 +123,8 @@ impl Connections {
                         client = connection.session.peer(),
                         held_bytes = connection.held,
                         all_held_bytes,
-                        "client connection closed: its client reads no replies and sends more than is kept for it \
-                         (pipeline_bytes_max, clients_bytes_max)"
+                        "client connection closed: the client reads no replies and its input buffer is full; send \
+                         shorter pipelines, or raise pipeline_bytes_max and clients_bytes_max"
                     );
                     self.close(at, registry);
                     continue;
@@ -153,8 +153,8 @@ impl Connections {
                 client,
                 held_bytes,
                 all_held_bytes = self.held + self.held_by_others,
-                "client connection closed: clients' commands and replies take more memory than they may \
-                 (clients_bytes_max), and it holds the most"
+                "client connection closed: client buffers exceed clients_bytes_max, and this client uses the most; \
+                 send shorter pipelines, or raise the limit"
             );
             self.close(at, registry);
         }

@@ -9,7 +9,7 @@ use quorate_storage::StoreId;
 use quorate_store::Store;
 use tokio::sync::watch;
 
-use crate::agreement::Told;
+use crate::agreement::AnnouncedSettings;
 use crate::config::ServerConfig;
 
 pub(crate) struct MapKeeper {
@@ -23,7 +23,7 @@ impl MapKeeper {
     /// `None` if the node has no gRPC port.
     pub(crate) fn new(config: &ServerConfig, store: &Store) -> Option<Self> {
         config.grpc.first()?;
-        let stores = BTreeMap::from([(store.id(), reach(&Told::of(config, true)))]);
+        let stores = BTreeMap::from([(store.id(), reach(&AnnouncedSettings::of(config, true)))]);
         Some(Self {
             newest: watch::Sender::new(map(store, &stores)),
             stores,
@@ -35,8 +35,8 @@ impl MapKeeper {
         self.newest.subscribe()
     }
 
-    pub(crate) fn peer_up(&mut self, store: StoreId, told: &Told) {
-        self.stores.insert(store, reach(told));
+    pub(crate) fn peer_up(&mut self, store: StoreId, announced: &AnnouncedSettings) {
+        self.stores.insert(store, reach(announced));
         self.routes_version = None;
     }
 
@@ -55,8 +55,8 @@ impl MapKeeper {
     }
 }
 
-fn reach(told: &Told) -> Reach {
-    let address = |space| Some((space, told.grpc_address(space)?.to_owned()));
+fn reach(announced: &AnnouncedSettings) -> Reach {
+    let address = |space| Some((space, announced.grpc_address(space)?.to_owned()));
     Reach {
         addresses: KeySpace::ALL.into_iter().filter_map(address).collect(),
         is_up: true,

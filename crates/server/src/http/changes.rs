@@ -38,8 +38,8 @@ pub(super) const CHANGES: [(&str, &str); 12] = [
 ];
 
 /// How often, and at what interval, this node's routes are polled for the shard that a split has created.
-const LOOKS: usize = 40;
-const LOOK: Duration = Duration::from_millis(50);
+const SPLIT_POLLS: usize = 40;
+const SPLIT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Requires a JSON content type, against cross-site request forgery: a web page cannot make a browser send JSON to
 /// another site.
@@ -124,7 +124,7 @@ fn end_of(shared: &Shared, shard: u64) -> Option<Address> {
 /// Waits until `shard` ends before `before`, and returns the new shard that follows it. `None` if this node does not
 /// learn of the split in time.
 async fn split_off(shared: &Shared, shard: u64, before: Option<Address>) -> Option<u64> {
-    for _ in 0..LOOKS {
+    for _ in 0..SPLIT_POLLS {
         if let Some(end) = end_of(shared, shard).filter(|end| Some(end) < before.as_ref())
             && let Some(new) = shared
                 .status()?
@@ -134,7 +134,7 @@ async fn split_off(shared: &Shared, shard: u64, before: Option<Address>) -> Opti
         {
             return Some(new.shard.0);
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(SPLIT_POLL_INTERVAL).await;
     }
     None
 }

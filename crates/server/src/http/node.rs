@@ -10,32 +10,32 @@ use quorate_proto::PlacementCommand;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use crate::calls::{Caller, Inlet, Line};
+use crate::calls::{CallSender, Caller, Dispatcher};
 use crate::explain::{Listed, explain};
 
 /// The most typed calls in progress. Further calls wait.
 const UNDER_WAY_MAX: usize = 8;
 
 /// Creates the endpoint's dispatcher. It waits a second longer than the workers' request timeout.
-pub(crate) fn line(workers: Vec<Inlet>, request_timeout_ms: u32) -> Arc<Line> {
-    let patience = Duration::from_millis(u64::from(request_timeout_ms) + 1000);
-    Arc::new(Line::new(workers, UNDER_WAY_MAX, patience))
+pub(crate) fn dispatcher(workers: Vec<CallSender>, request_timeout_ms: u32) -> Arc<Dispatcher> {
+    let wait_max = Duration::from_millis(u64::from(request_timeout_ms) + 1000);
+    Arc::new(Dispatcher::new(workers, UNDER_WAY_MAX, wait_max))
 }
 
 /// Makes typed calls with the credentials of one HTTP request.
 #[derive(Clone)]
 pub(super) struct Node {
-    line: Arc<Line>,
+    dispatcher: Arc<Dispatcher>,
     caller: Caller,
 }
 
 impl Node {
-    pub(super) fn new(line: Arc<Line>, caller: Caller) -> Self {
-        Self { line, caller }
+    pub(super) fn new(dispatcher: Arc<Dispatcher>, caller: Caller) -> Self {
+        Self { dispatcher, caller }
     }
 
     pub(super) async fn ask(&self, request: Request) -> Result<Done, ApiError> {
-        Ok(self.line.call(self.caller.clone(), request).await?)
+        Ok(self.dispatcher.call(self.caller.clone(), request).await?)
     }
 
     /// Makes a call, and converts its result to a JSON response.
@@ -46,7 +46,7 @@ impl Node {
     /// Explains a refused placement change, provided the caller may list the groups and stores.
     pub(super) async fn reasons(&self, command: &PlacementCommand) -> Option<Vec<String>> {
         let requests = vec![Request::Config(-1), Request::Stores(None)];
-        let mut outcomes = self.line.stream(self.caller.clone(), requests).await.ok()?;
+        let mut outcomes = self.dispatcher.stream(self.caller.clone(), requests).await.ok()?;
         let (Ok(Done::Listed(Field::Row(config))), Ok(Done::Listed(Field::Rows(stores)))) =
             (outcomes.next().await?, outcomes.next().await?)
         else {

@@ -4,7 +4,7 @@ use quorate_proto::{ClientsQuery, Feature};
 use quorate_store::Input;
 
 use super::Reactor;
-use crate::calls::{Scene, Step};
+use crate::calls::{CallContext, Step};
 use crate::run::RunError;
 
 impl Reactor {
@@ -14,7 +14,7 @@ impl Reactor {
             return Ok(());
         }
         let view = self.view.view();
-        let scene = Scene {
+        let context = CallContext {
             access: &view.access,
             routes: self.view.all_routes(),
             replicas: self.store.replicas(),
@@ -23,9 +23,13 @@ impl Reactor {
             timeout_ms: self.config.request_timeout_ms,
             wall_ms: self.times.wall_ms,
         };
-        for step in self.calls.advance(&scene) {
+        for step in self.calls.advance(&context) {
             match step {
-                Step::Hash { id, host, guess } => self.check_password(id, host, guess)?,
+                Step::Hash {
+                    id,
+                    host,
+                    credentials,
+                } => self.check_password(id, host, credentials)?,
                 Step::Refused { refusal, peer } => self.note_refusal(refusal, peer)?,
                 Step::Survey { id, subject } => {
                     self.ask_about_clients(id, ClientsQuery::Survey(subject), true)?

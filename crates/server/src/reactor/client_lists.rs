@@ -62,7 +62,7 @@ pub(super) fn first_client_id(store: StoreId) -> u64 {
 
 /// Whether a question gets a partial answer if some nodes stay silent. These questions are asked precisely when
 /// something is wrong.
-fn does_without(query: &ClientsQuery) -> bool {
+fn allows_partial_answer(query: &ClientsQuery) -> bool {
     matches!(query, ClientsQuery::Monitor | ClientsQuery::Survey(_))
 }
 
@@ -108,7 +108,7 @@ impl Reactor {
             if *query == ClientsQuery::Monitor {
                 return self.end_pending_action(id, |writer| writer.ok());
             }
-            let text = "ERR too many questions about the clients of all nodes are under way; try again";
+            let text = "ERR too many cluster-wide client queries are in progress; try again";
             return self.end_question(id, Err(Fault::Refused.because(text)));
         }
         let only = match query {
@@ -126,7 +126,7 @@ impl Reactor {
             });
         }
         // A partial answer must come before the asker gives up.
-        let patience_ms = self.config.request_timeout_ms / if does_without(query) { 4 } else { 1 };
+        let timeout_ms = self.config.request_timeout_ms / if allows_partial_answer(query) { 4 } else { 1 };
         // Derived from the clock, so that an answer meant for this node's previous process matches no question.
         let number = (self.client_lists.last + 1).max(self.times.wall_ms * 1000);
         let question = Question {
@@ -135,7 +135,7 @@ impl Reactor {
             awaited: awaited.clone(),
             lines: String::new(),
             survey: Survey::default(),
-            until_us: self.times.mono_us + u64::from(patience_ms) * 1000,
+            until_us: self.times.mono_us + u64::from(timeout_ms) * 1000,
         };
         self.client_lists.last = number;
         self.client_lists.open.insert(number, question);
@@ -335,7 +335,7 @@ impl Reactor {
             .find(|(_, open)| open.until_us <= now_us)
             && let Some(question) = self.client_lists.open.remove(&number)
         {
-            if does_without(&question.query) {
+            if allows_partial_answer(&question.query) {
                 self.answer_question(question)?;
             } else {
                 let store = question.awaited.first().map_or(0, |store| store.0);

@@ -11,12 +11,12 @@ use quorate_tls::Stream;
 
 use super::Reactor;
 use super::client_lists::first_client_id;
-use super::slice::Slice;
+use super::slice::TimeSlice;
 use crate::calls;
 use crate::jobs::Ended;
+use crate::mailboxes::Assigned;
 use crate::node_command;
 use crate::node_command::Question;
-use crate::post::Assigned;
 use crate::run::RunError;
 use crate::users::changes::UNDER_WAY;
 
@@ -42,19 +42,19 @@ impl Reactor {
             .config
             .connections_max
             .min(self.connections.most(REFUSED_MAX));
-        let Assigned { worker, has_room } = self.company.assign(self.own_tally(), most as u64);
+        let Assigned { worker, has_capacity } = self.workers.assign(self.own_tally(), most as u64);
         if worker == self.worker().number {
-            return self.serve(socket, client, has_room);
+            return self.serve(socket, client, has_capacity);
         }
         self.ask(worker, move |other| {
-            other.serve(socket, client, has_room);
+            other.serve(socket, client, has_capacity);
             Ok(())
         });
     }
 
-    fn serve(&mut self, mut socket: Stream<TcpStream>, client: (u64, String), has_room: bool) {
-        let has_room = has_room || self.connections.close_a_stranger(self.poller.registry());
-        if has_room {
+    fn serve(&mut self, mut socket: Stream<TcpStream>, client: (u64, String), has_capacity: bool) {
+        let has_capacity = has_capacity || self.connections.evict_unauthenticated(self.poller.registry());
+        if has_capacity {
             self.counters.connections_accepted += 1;
         } else {
             self.counters.connections_refused += 1;
@@ -69,7 +69,7 @@ impl Reactor {
         let (mode, wall_ms) = ((view.mode_default, view.numbering), self.times.wall_ms);
         let registry = self.poller.registry();
         match self.connections.add(socket, registry, client, mode, wall_ms) {
-            Ok(at) if has_room => {
+            Ok(at) if has_capacity => {
                 self.with_session(at, |session, context| session.greet(&context.node.access))
             }
             // Closing now could lose the refusal, so the connection stays open until the client has had time to read
@@ -84,7 +84,7 @@ impl Reactor {
     /// are delivered before further requests are made. A session that is still paused afterwards goes on in the next
     /// turn.
     pub(super) fn process(&mut self, at: usize) -> Result<(), RunError> {
-        let mut slice = Slice::default();
+        let mut slice = TimeSlice::default();
         loop {
             self.with_session(at, |session, context| session.process(context));
             self.submit_requests()?;
@@ -96,7 +96,7 @@ impl Reactor {
             if is_over {
                 return Ok(());
             }
-            self.reply(&mut Slice::default())?;
+            self.reply(&mut TimeSlice::default())?;
         }
     }
 
@@ -254,7 +254,7 @@ impl Reactor {
 
     /// Delivers the store's replies to the sessions, until the time slice is used up.
     #[inline]
-    pub(super) fn reply(&mut self, slice: &mut Slice) -> Result<(), RunError> {
+    pub(super) fn reply(&mut self, slice: &mut TimeSlice) -> Result<(), RunError> {
         if self.has_replies() {
             self.bring_replies(slice)
         } else {
@@ -267,7 +267,7 @@ impl Reactor {
     }
 
     #[inline(never)]
-    fn bring_replies(&mut self, slice: &mut Slice) -> Result<(), RunError> {
+    fn bring_replies(&mut self, slice: &mut TimeSlice) -> Result<(), RunError> {
         while self.has_replies() {
             // Deferrals go first, because the replies may already include the answers to these reads.
             if !self.store.effects().deferred.is_empty() {

@@ -104,7 +104,8 @@ impl Disk {
                 available_bytes,
                 needed_bytes,
                 low_space_bytes,
-                "disk nearly full: this store leads nothing and accepts only deletes"
+                "disk nearly full: this store gives up its leaderships and accepts only deletes; free space or \
+                 enlarge the disk"
             ),
             (true, false) => tracing::info!(available_bytes, "disk has space again"),
             _ => {}

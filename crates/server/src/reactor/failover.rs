@@ -9,22 +9,26 @@ use crate::run::RunError;
 impl Reactor {
     /// Makes all workers act on the failovers that the first worker found with its last status.
     pub(super) fn fail_over(&mut self) -> Result<(), RunError> {
-        let Some(moves) = self.publisher.take_moves() else {
+        let Some(failovers) = self.publisher.take_failovers() else {
             return Ok(());
         };
-        if moves.must_leave {
+        if failovers.must_leave {
             tracing::warn!(
-                "the node cannot serve: connections are closed, so that Sentinel clients go to another"
+                "node cannot serve: closing client connections so that Sentinel clients fail over; /servez gives the \
+                 reason"
             );
         }
         for worker in 0..self.worker().count {
-            let moves = moves.clone();
+            let failovers = failovers.clone();
             self.on_worker(worker, move |reactor| {
-                if moves.must_leave {
+                if failovers.must_leave {
                     // An error reply would not help: client libraries ask their Sentinels only when they connect.
                     reactor.connections.dismiss();
                 }
-                moves.lost.iter().for_each(|lost| reactor.announce_switch(lost));
+                failovers
+                    .lost
+                    .iter()
+                    .for_each(|lost| reactor.announce_switch(lost));
                 Ok(())
             })?;
         }

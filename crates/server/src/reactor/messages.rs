@@ -230,12 +230,12 @@ impl Reactor {
         };
         self.counters.subscribers_cut_off += 1;
         let times = self.counters.subscribers_cut_off;
-        if crate::is_told(times) {
+        if crate::should_log(times) {
             tracing::warn!(
                 client = connection.session.peer(),
                 unread_bytes = SUBSCRIBER_BYTES_MAX,
                 times,
-                "client connection closed: its client subscribes, and does not read its messages"
+                "client connection closed: the subscriber does not read its messages fast enough"
             );
         }
         self.connections.close(at, self.poller.registry());
@@ -256,7 +256,8 @@ impl Reactor {
             self.counters.subscribers_behind += clients;
             tracing::warn!(
                 clients,
-                "subscribers' connections closed: messages may have been lost or overtaken on the way to this node"
+                "subscriber connections closed: messages may have been lost or reordered on the way to this node; the \
+                 clients must subscribe again"
             );
         }
     }

@@ -102,7 +102,8 @@ impl Reactor {
                 } else {
                     tracing::warn!(
                         client = connection.session.peer(),
-                        "client connection closed: its client monitors, and does not read or has lost the right"
+                        "client connection closed: the MONITOR client does not read fast enough, or has lost its \
+                         permission"
                     );
                     self.connections.close(at, self.poller.registry());
                 }

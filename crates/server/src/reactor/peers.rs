@@ -13,14 +13,14 @@ use quorate_transport::{Channel, Circuits, PeerEvent, Peers, WorkerLink};
 use super::Reactor;
 use super::settings::Comparison;
 use crate::address_book::AddressBook;
-use crate::agreement::Told;
+use crate::agreement::AnnouncedSettings;
 use crate::config::ServerConfig;
 use crate::jobs::Ended;
 use crate::run::RunError;
 use crate::view::ViewKeeper;
 
 /// MONITOR lines are dropped if the connection to their peer stays congested for this long.
-const FEED_PATIENCE_US: u64 = 1_000_000;
+const FEED_WAIT_US: u64 = 1_000_000;
 /// Large responses are held back while a connection has more than this queued. The transport closes a connection with
 /// too much queued, and many clients would then lose their answers.
 const BULK_BYTES_WAITING_MAX: usize = 64 << 20;
@@ -87,12 +87,12 @@ impl Reactor {
                     if relay.is_none() {
                         links.learn_address(store, &mut self.view)?;
                     }
-                    let told = Told(settings);
-                    let timing = told.timing();
+                    let announced = AnnouncedSettings(settings);
+                    let timing = announced.timing();
                     if let Some(map) = &mut self.grpc_map {
-                        map.peer_up(store, &told);
+                        map.peer_up(store, &announced);
                     }
-                    links.comparison.peer_up(store, told);
+                    links.comparison.peer_up(store, announced);
                     if relay.is_some() {
                         let up = Input::RelayedPeerUp {
                             store,
@@ -111,7 +111,7 @@ impl Reactor {
                         },
                     )?;
                     if let Some(link) = self.store.link(store) {
-                        self.company.hand_out(
+                        self.workers.hand_out(
                             links.take_worker_links(store),
                             link,
                             &mut self.worker_links,
@@ -170,7 +170,7 @@ impl Reactor {
         }
         for (store, address) in links.book.update(&stores)? {
             match &address {
-                Some(address) => tracing::info!(%store, address, "peer address"),
+                Some(address) => tracing::info!(%store, address, "peer address updated"),
                 None => tracing::info!(%store, "store removed"),
             }
             links.peers.set_address(store, address.as_deref());
@@ -199,7 +199,7 @@ impl Reactor {
 
     /// Sends what the store has for other workers and other nodes.
     pub(super) fn send(&mut self) {
-        self.post();
+        self.send_to_workers();
         if let Some(links) = &mut self.links {
             links.send(
                 &mut self.store.effects().sends,
@@ -222,7 +222,7 @@ impl Links {
         settings: &ServerConfig,
         awaits_numbering: bool,
     ) -> Self {
-        peers.tell_settings(Told::of(settings, !awaits_numbering).0);
+        peers.tell_settings(AnnouncedSettings::of(settings, !awaits_numbering).0);
         Self {
             peers,
             circuits,
@@ -279,7 +279,7 @@ impl Links {
         &mut self.comparison
     }
 
-    pub(super) fn tell_settings(&mut self, own: Told) {
+    pub(super) fn tell_settings(&mut self, own: AnnouncedSettings) {
         self.peers.tell_settings(own.0);
     }
 
@@ -291,7 +291,7 @@ impl Links {
         if std::mem::replace(&mut self.version, version) != version {
             tracing::info!(
                 version,
-                "this version of the cluster is in force: nodes that do not know it are refused"
+                "cluster version changed: nodes of releases that do not support it are refused"
             );
             self.peers.speak_from(version);
         }
@@ -308,9 +308,9 @@ impl Links {
     }
 
     /// The settings of the peers that have just connected.
-    pub(super) fn arrivals(&self) -> impl Iterator<Item = Told> {
+    pub(super) fn arrivals(&self) -> impl Iterator<Item = AnnouncedSettings> {
         self.events.iter().filter_map(|event| match event {
-            PeerEvent::Up { settings, .. } => Some(Told(settings.clone())),
+            PeerEvent::Up { settings, .. } => Some(AnnouncedSettings(settings.clone())),
             _ => None,
         })
     }
@@ -341,7 +341,7 @@ impl Links {
         };
         view.peer_moved(store, &address);
         if self.book.learn(store, &address)? {
-            tracing::info!(%store, address, "peer address");
+            tracing::info!(%store, address, "peer address updated");
             self.peers.set_address(store, Some(&address));
         }
         Ok(())
@@ -370,7 +370,7 @@ impl Links {
                     continue;
                 }
                 PeerMessage::Clients(ref about) if matches!(**about, ClientsMessage::Feed(_)) => {
-                    self.bulk_responses.push((now_us + FEED_PATIENCE_US, to, message));
+                    self.bulk_responses.push((now_us + FEED_WAIT_US, to, message));
                     continue;
                 }
                 PeerMessage::Raft(_)

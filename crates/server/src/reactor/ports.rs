@@ -135,8 +135,8 @@ impl Ports {
     pub(super) fn note_failure(&mut self, error: &io::Error) {
         self.failures += 1;
         let times = self.failures;
-        if crate::is_told(times) {
-            tracing::warn!(%error, times, "client connection cannot be accepted");
+        if crate::should_log(times) {
+            tracing::warn!(%error, times, "cannot accept a client connection; check the open file limit");
         }
     }
 

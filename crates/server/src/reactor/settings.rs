@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use quorate_storage::StoreId;
 
 use super::{Links, Reactor};
-use crate::agreement::{Told, compare};
+use crate::agreement::{AnnouncedSettings, compare};
 use crate::config::RedisMode;
 use crate::remembered::{Inherited, Remembered};
 use crate::run::RunError;
@@ -15,7 +15,7 @@ use crate::run::RunError;
 #[derive(Default)]
 pub(super) struct Comparison {
     /// The settings of the connected peers.
-    peers: BTreeMap<StoreId, Told>,
+    peers: BTreeMap<StoreId, AnnouncedSettings>,
     /// The node takes the numbering of the first peer that it meets.
     awaits_numbering: bool,
     /// The cluster's number of replicas at the last comparison.
@@ -30,8 +30,8 @@ impl Comparison {
         }
     }
 
-    pub(super) fn peer_up(&mut self, store: StoreId, told: Told) {
-        self.peers.insert(store, told);
+    pub(super) fn peer_up(&mut self, store: StoreId, announced: AnnouncedSettings) {
+        self.peers.insert(store, announced);
     }
 
     pub(super) fn peer_down(&mut self, store: StoreId) {
@@ -49,7 +49,7 @@ impl Reactor {
         if !links.comparison().awaits_numbering {
             return Ok(());
         }
-        let Some(is_single) = links.arrivals().map(|told| told.is_single()).max() else {
+        let Some(is_single) = links.arrivals().map(|announced| announced.is_single()).max() else {
             return Ok(());
         };
         links.comparison().awaits_numbering = false;
@@ -62,7 +62,7 @@ impl Reactor {
         if is_single {
             self.config.settings.redis_mode = RedisMode::Single;
         }
-        links.tell_settings(Told::of(&self.config, true));
+        links.tell_settings(AnnouncedSettings::of(&self.config, true));
         if !is_single {
             return Ok(());
         }
@@ -86,7 +86,7 @@ impl Reactor {
         if std::mem::replace(&mut comparison.replicas, replicas) == replicas && !peers_changed {
             return Ok(());
         }
-        let own = Told::of(&self.config, !comparison.awaits_numbering);
+        let own = AnnouncedSettings::of(&self.config, !comparison.awaits_numbering);
         let mut found = compare((&self.store.id(), &own), &comparison.peers);
         found
             .warnings

@@ -13,11 +13,11 @@ const SHORT_US: u64 = 400;
 
 /// A time slice. It starts when it is first checked, so the first step always runs.
 #[derive(Default)]
-pub(super) struct Slice {
+pub(super) struct TimeSlice {
     began_us: Option<u64>,
 }
 
-impl Slice {
+impl TimeSlice {
     pub(super) fn is_over(&mut self) -> bool {
         self.has_lasted(SLICE_US)
     }

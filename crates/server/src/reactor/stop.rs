@@ -15,8 +15,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use quorate_store::{Input, StoreError};
 
 use super::Reactor;
-use super::slice::Slice;
-use crate::post::Tally;
+use super::slice::TimeSlice;
+use crate::mailboxes::Tally;
 use crate::run::RunError;
 
 /// The time limit for leadership transfers. One takes milliseconds; if it takes longer, no other store can lead, for
@@ -87,13 +87,13 @@ impl Reactor {
         let Some(since_us) = self.stop.since_us else {
             return false;
         };
-        let (now_us, others) = (self.times.mono_us, self.company.others());
+        let (now_us, others) = (self.times.mono_us, self.workers.others());
         let is_late = now_us >= since_us + TRANSFER_US;
         self.stop.has_transferred = !self.store.leads();
         let Some(port_closed_us) = self.stop.port_closed_us else {
             if self.stop.has_transferred && others.leading == 0 || is_late {
                 self.close_port();
-                self.post();
+                self.send_to_workers();
                 self.connections.drain();
                 self.connections.flush(self.poller.registry());
                 self.stop.port_closed_us = Some(now_us);
@@ -139,10 +139,10 @@ impl Reactor {
         self.store.abandon();
         self.send();
         self.exchange.resume_replies(self.store.effects());
-        self.reply(&mut Slice::default())?;
+        self.reply(&mut TimeSlice::default())?;
         self.connections.flush_all(self.poller.registry());
         self.stop.has_ended = true;
-        self.look_for_letters(false);
+        self.check_mailbox(false);
         if !self.worker().is_first() {
             return Ok(());
         }

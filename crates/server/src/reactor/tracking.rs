@@ -151,9 +151,9 @@ impl Reactor {
         let Some(at) = self.connections.place_of(connection) else {
             return;
         };
-        let mut has_room = true;
-        self.with_session(at, |session, context| has_room = push(session, context));
-        if !has_room {
+        let mut has_capacity = true;
+        self.with_session(at, |session, context| has_capacity = push(session, context));
+        if !has_capacity {
             self.cut_off(at);
         }
     }

@@ -12,8 +12,8 @@ use super::Reactor;
 use crate::calls;
 use crate::exposure;
 use crate::run::RunError;
-use crate::users::changes::Wish;
-use crate::users::logins::{Arrival, Checked, Guess};
+use crate::users::changes::ChangeRequest;
+use crate::users::logins::{Arrival, Checked, Credentials};
 
 impl Reactor {
     /// Adopts the store's users if they, or their standing, have changed. Must run after the clock is read and before
@@ -46,7 +46,8 @@ impl Reactor {
         match (before == Standing::CutOff, access.standing == Standing::CutOff) {
             _ if !is_first => {}
             (false, true) => tracing::warn!(
-                "neither the controller nor half of the stores confirm the users: clients are refused"
+                "neither the controller nor half of the stores confirm the users: clients are refused; check this \
+                 node's connections to its peers"
             ),
             (true, false) => tracing::info!("the users are confirmed: clients are served again"),
             _ => {}
@@ -75,7 +76,7 @@ impl Reactor {
             } => self.check_password(id, host, (user, password))?,
             PendingAction::Change { id, change, by } => {
                 let deadline_us = now_us + u64::from(self.config.request_timeout_ms) * 1000;
-                self.users.begin_change(Wish {
+                self.users.begin_change(ChangeRequest {
                     change,
                     id: Some(id),
                     deadline_us,
@@ -132,14 +133,14 @@ impl Reactor {
         &mut self,
         id: RequestId,
         host: String,
-        (user, password): Guess,
+        (user, password): Credentials,
     ) -> Result<(), RunError> {
         self.on_worker(0, move |first| {
             let salt = first.view.view().access.users.salt(&user);
-            let guess = (user, password, salt);
+            let credentials = (user, password, salt);
             match first
                 .users
-                .begin_login(id, &host, guess, first.times.mono_us, &mut first.counters)
+                .begin_login(id, &host, credentials, first.times.mono_us, &mut first.counters)
             {
                 Arrival::Known(hash) => first.end_login(id, Some(hash)),
                 Arrival::Waits => Ok(()),
@@ -222,7 +223,7 @@ impl Reactor {
     }
 
     /// Adopts reloaded certificates, and logs each new security warning once.
-    pub(super) fn look_at_locks(&mut self) {
+    pub(super) fn check_security(&mut self) {
         let tls = self.ports.tls();
         if let Some(links) = &mut self.links {
             links.set_tls(&tls);

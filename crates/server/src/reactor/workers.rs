@@ -8,7 +8,7 @@ use quorate_transport::{WorkerLink, WorkerLinks};
 
 use super::{Parts, Reactor};
 use crate::clock;
-use crate::post::{Assigned, Look, Post, Tally};
+use crate::mailboxes::{Assigned, MailboxState, Mailboxes, Tally};
 use crate::run::RunError;
 
 /// The same as the stack of the main thread, on which the first worker runs.
@@ -24,7 +24,7 @@ type Task = Box<dyn FnOnce(&mut Reactor) -> Result<(), RunError> + Send>;
     clippy::large_enum_variant,
     reason = "nearly all are of the store, and a box would cost each an allocation"
 )]
-pub(crate) enum Letter {
+pub(crate) enum Message {
     Store(WorkerMessage),
     Task(Task),
     /// A new connection to a peer, with the number of its link. Tasks run later in the turn, but this must be adopted
@@ -33,24 +33,24 @@ pub(crate) enum Letter {
 }
 
 /// One worker's access to the other workers.
-pub(super) struct Company {
+pub(super) struct Workers {
     worker: Worker,
-    post: Arc<Post<Letter>>,
+    mailboxes: Arc<Mailboxes<Message>>,
     /// The sum of the other workers' tallies.
     others: Tally,
-    asked: Vec<(usize, Letter)>,
-    letters: Vec<Letter>,
+    outbox: Vec<(usize, Message)>,
+    messages: Vec<Message>,
     tasks: Vec<Task>,
 }
 
-impl Company {
-    pub(super) fn new(worker: Worker, post: Arc<Post<Letter>>) -> Self {
+impl Workers {
+    pub(super) fn new(worker: Worker, mailboxes: Arc<Mailboxes<Message>>) -> Self {
         Self {
             worker,
-            post,
+            mailboxes,
             others: Tally::default(),
-            asked: Vec::new(),
-            letters: Vec::new(),
+            outbox: Vec::new(),
+            messages: Vec::new(),
             tasks: Vec::new(),
         }
     }
@@ -59,9 +59,9 @@ impl Company {
         self.others
     }
 
-    /// See [`Post::assign`].
+    /// See [`Mailboxes::assign`].
     pub(super) fn assign(&self, own: Tally, most: u64) -> Assigned {
-        self.post.assign(own, most)
+        self.mailboxes.assign(own, most)
     }
 
     /// Distributes the connections of a new peer link among the workers. `own` receives this worker's.
@@ -75,7 +75,7 @@ impl Company {
         for worker_link in worker_links {
             match worker_link.number() % self.worker.count {
                 worker if worker == self.worker.number => own.adopt(worker_link, link, now_us),
-                worker => self.asked.push((worker, Letter::WorkerLink(worker_link, link))),
+                worker => self.outbox.push((worker, Message::WorkerLink(worker_link, link))),
             }
         }
     }
@@ -83,35 +83,36 @@ impl Company {
     fn wait_for_stuck(&self, now_us: u64) {
         // Backpressure: messages for a stuck worker would fill the memory. Pausing the first worker stalls the whole
         // node, and the other nodes then go on without it.
-        let stuck = || self.post.stuck(self.worker, now_us);
+        let stuck = || self.mailboxes.stuck(self.worker, now_us);
         while self.worker.is_first()
             && let Some(worker) = stuck()
         {
             tracing::warn!(
                 worker,
-                "a worker is held up by a long command or by the disk; the node waits for it"
+                "a worker is held up by a long command or by the disk; the node waits for it; check SLOWLOG and the \
+                 disk"
             );
             while stuck() == Some(worker) {
                 std::thread::sleep(STUCK_PAUSE);
             }
             let waited_ms = clock::mono_us().saturating_sub(now_us) / 1000;
-            tracing::info!(worker, waited_ms, "the node no longer waits for the worker");
+            tracing::info!(worker, waited_ms, "worker recovered: the node has resumed");
         }
     }
 
     pub(super) fn free_buffers(&mut self) {
-        self.asked.shrink_to_fit();
-        self.letters.shrink_to_fit();
+        self.outbox.shrink_to_fit();
+        self.messages.shrink_to_fit();
         self.tasks.shrink_to_fit();
     }
 }
 
 /// Closes the mailboxes when a worker ends with an error or a panic, so that all workers end with it (P2).
-struct Alarm(Option<Arc<Post<Letter>>>);
+struct CloseOnDrop(Option<Arc<Mailboxes<Message>>>);
 
-impl Drop for Alarm {
+impl Drop for CloseOnDrop {
     fn drop(&mut self) {
-        self.0.iter().for_each(|post| post.close());
+        self.0.iter().for_each(|mailboxes| mailboxes.close());
     }
 }
 
@@ -120,7 +121,7 @@ pub(crate) fn run_all(mut workers: Vec<Parts>, started: impl FnOnce()) -> Result
     let first = workers.remove(0);
     std::thread::scope(|scope| {
         // Ends the threads that are already running if a later one cannot be started.
-        let _alarm = Alarm(Some(Arc::clone(&first.post)));
+        let _guard = CloseOnDrop(Some(Arc::clone(&first.mailboxes)));
         let mut threads = Vec::new();
         for parts in workers {
             let name = format!("worker-{}", parts.store.worker().number);
@@ -144,16 +145,16 @@ pub(crate) fn run_all(mut workers: Vec<Parts>, started: impl FnOnce()) -> Result
 
 impl Reactor {
     pub(super) fn worker(&self) -> Worker {
-        self.company.worker
+        self.workers.worker
     }
 
     /// Runs the reactor. On failure, the other workers are told before this one waits for its log and engine threads.
     /// On success the worker links are returned, so that they stay open until the first worker has ended: a peer that
     /// loses one connection closes all of them.
     fn run_or_end_all(mut self) -> Result<WorkerLinks, RunError> {
-        let mut alarm = Alarm(Some(Arc::clone(&self.company.post)));
+        let mut guard = CloseOnDrop(Some(Arc::clone(&self.workers.mailboxes)));
         self.run()?;
-        alarm.0 = None;
+        guard.0 = None;
         Ok(self.worker_links)
     }
 
@@ -163,7 +164,7 @@ impl Reactor {
         worker: usize,
         task: impl FnOnce(&mut Self) -> Result<(), RunError> + Send + 'static,
     ) {
-        self.company.asked.push((worker, Letter::Task(Box::new(task))));
+        self.workers.outbox.push((worker, Message::Task(Box::new(task))));
     }
 
     /// Runs a task on any worker: immediately if it is this one, otherwise through its mailbox.
@@ -181,48 +182,50 @@ impl Reactor {
 
     /// Sends the queued messages to the other workers. Must run before anything is written to a socket (K4).
     #[inline]
-    pub(super) fn post(&mut self) {
+    pub(super) fn send_to_workers(&mut self) {
         if !self.worker().has_company() {
             return;
         }
-        let (mail, company) = (self.store.mail(), &mut self.company);
-        if !mail.is_empty() || !company.asked.is_empty() {
-            let mail = mail.drain(..).map(|(to, message)| (to, Letter::Store(message)));
-            company
-                .post
-                .send(mail.chain(company.asked.drain(..)), self.times.mono_us);
+        let (mail, workers) = (self.store.mail(), &mut self.workers);
+        if !mail.is_empty() || !workers.outbox.is_empty() {
+            let mail = mail.drain(..).map(|(to, message)| (to, Message::Store(message)));
+            workers
+                .mailboxes
+                .send(mail.chain(workers.outbox.drain(..)), self.times.mono_us);
         }
     }
 
     /// Sends the queued messages, and checks this worker's mailbox. If the worker `sleeps` next, a new message
     /// interrupts its poll.
     #[inline]
-    pub(super) fn look_for_letters(&mut self, sleeps: bool) -> Look {
+    pub(super) fn check_mailbox(&mut self, sleeps: bool) -> MailboxState {
         if !self.worker().has_company() {
-            return Look::Nothing;
+            return MailboxState::Empty;
         }
-        self.post();
-        self.company.wait_for_stuck(self.times.mono_us);
-        self.company.post.look(self.worker(), self.own_tally(), sleeps)
+        self.send_to_workers();
+        self.workers.wait_for_stuck(self.times.mono_us);
+        self.workers
+            .mailboxes
+            .check(self.worker(), self.own_tally(), sleeps)
     }
 
     /// Takes the messages from the mailbox, then reads the clock (L1, L2), and hands them to the store. Must run
     /// between reading the sockets and running the commands (K4).
     #[inline]
-    pub(super) fn take_letters(&mut self) -> Result<(), RunError> {
+    pub(super) fn take_messages(&mut self) -> Result<(), RunError> {
         if !self.worker().has_company() {
             self.times = clock::now();
             return Ok(());
         }
-        let company = &mut self.company;
-        company.others = company.post.take(company.worker, &mut company.letters);
-        self.connections.held_by_others = company.others.held as usize;
+        let workers = &mut self.workers;
+        workers.others = workers.mailboxes.take(workers.worker, &mut workers.messages);
+        self.connections.held_by_others = workers.others.held as usize;
         self.times = clock::now();
-        for letter in company.letters.drain(..) {
-            match letter {
-                Letter::Store(message) => self.store.receive(self.times, message)?,
-                Letter::Task(task) => company.tasks.push(task),
-                Letter::WorkerLink(worker_link, link) => {
+        for message in workers.messages.drain(..) {
+            match message {
+                Message::Store(message) => self.store.receive(self.times, message)?,
+                Message::Task(task) => workers.tasks.push(task),
+                Message::WorkerLink(worker_link, link) => {
                     self.worker_links.adopt(worker_link, link, self.times.mono_us)
                 }
             }
@@ -234,10 +237,10 @@ impl Reactor {
     /// Runs the tasks that other workers have sent.
     #[inline]
     pub(super) fn run_tasks(&mut self) -> Result<(), RunError> {
-        if self.company.tasks.is_empty() {
+        if self.workers.tasks.is_empty() {
             return Ok(());
         }
-        for task in std::mem::take(&mut self.company.tasks) {
+        for task in std::mem::take(&mut self.workers.tasks) {
             task(self)?;
         }
         self.submit_requests()
@@ -255,6 +258,6 @@ impl Reactor {
 
     /// The sum of all workers' tallies.
     pub(super) fn tally(&self) -> Tally {
-        self.own_tally().plus(&self.company.others)
+        self.own_tally().plus(&self.workers.others)
     }
 }

@@ -21,7 +21,7 @@ const NOT_CONFIRMED: &str = "UNKNOWN the controller or most stores do not answer
                              nodes that are cut off may still serve by the old ones";
 
 /// A requested change of the users.
-pub(crate) struct Wish {
+pub(crate) struct ChangeRequest {
     pub(crate) change: Change,
     /// The command that waits. `None` for the node's settings, and after the deadline.
     pub(crate) id: Option<RequestId>,
@@ -40,9 +40,9 @@ pub(crate) struct Changes {
     number: u64,
     /// The `requirepass` setting as a change, and the password's hash.
     setting: Option<(Change, SlowHash)>,
-    waiting: VecDeque<Wish>,
+    waiting: VecDeque<ChangeRequest>,
     /// The change in progress, with its number, the resulting table, and its reply.
-    under_way: Option<(Wish, u64, Table, usize)>,
+    under_way: Option<(ChangeRequest, u64, Table, usize)>,
     /// A change number that another node has won. Nothing is proposed until that change has arrived.
     taken: u64,
     pub(super) replies: Vec<(RequestId, Changed)>,
@@ -63,13 +63,13 @@ impl Changes {
             let reset = config
                 .reset_default_user
                 .then(|| Change::Set(rules("reset on ~* &* +@all >")));
-            let wish = |change| Wish {
+            let request = |change| ChangeRequest {
                 change,
                 id: None,
                 deadline_us: u64::MAX,
                 by: "the node's settings".to_owned(),
             };
-            waiting.extend([change.clone()].into_iter().chain(reset).map(wish));
+            waiting.extend([change.clone()].into_iter().chain(reset).map(request));
             setting = Some((change, hash));
         }
         Self {
@@ -105,7 +105,8 @@ impl Changes {
                 _ => {
                     if !table.default_user().accepts(*hash, 0) || table.default_user().is_open() {
                         tracing::warn!(
-                            "requirepass does nothing: the default user was changed after the cluster took this password"
+                            "requirepass does nothing: the default user was changed after the cluster adopted this \
+                             password; remove the setting or give a new password"
                         );
                     }
                     self.setting = None;
@@ -117,8 +118,8 @@ impl Changes {
     }
 
     /// Queues a change whose passwords have been hashed.
-    pub(crate) fn push(&mut self, wish: Wish) {
-        self.waiting.push_back(wish);
+    pub(crate) fn push(&mut self, request: ChangeRequest) {
+        self.waiting.push_back(request);
     }
 
     /// The next change to hand to the store, if any. `is_served` says whether a command's connection is still open: it
@@ -130,28 +131,28 @@ impl Changes {
         mut is_served: impl FnMut(RequestId) -> bool,
     ) -> Option<Input> {
         while self.under_way.is_none() && self.number >= self.taken {
-            let wish = self.waiting.pop_front()?;
-            if matches!(wish.change, Change::Setting(_)) && self.setting.is_none() {
+            let request = self.waiting.pop_front()?;
+            if matches!(request.change, Change::Setting(_)) && self.setting.is_none() {
                 continue;
             }
-            if wish.id.is_some_and(|id| !is_served(id)) {
+            if request.id.is_some_and(|id| !is_served(id)) {
                 self.reply(
-                    &wish,
+                    &request,
                     Err("NOTAPPLIED the connection has ended; the users were not changed".to_owned()),
                 );
                 continue;
             }
             let change = self.number + 1;
-            match self.table.changed(&wish.change, change, wall_ms) {
-                Err(error) => self.reply(&wish, Err(error.to_string())),
+            match self.table.changed(&request.change, change, wall_ms) {
+                Err(error) => self.reply(&request, Err(error.to_string())),
                 // Only this no-op is skipped. Any other may be the retry of a change that has not reached all nodes
                 // yet.
-                Ok(table) if self.number == 0 && table == Table::default() => self.reply(&wish, Ok(0)),
+                Ok(table) if self.number == 0 && table == Table::default() => self.reply(&request, Ok(0)),
                 Ok(mut table) => {
                     if dates_rules {
                         table.date_rules(&self.table, wall_ms);
                     }
-                    let mut names: Vec<_> = wish
+                    let mut names: Vec<_> = request
                         .change
                         .names()
                         .iter()
@@ -160,7 +161,7 @@ impl Changes {
                     names.sort_unstable();
                     names.dedup();
                     let (found, bytes) = (names.len(), table.encode().into());
-                    self.under_way = Some((wish, change, table, found));
+                    self.under_way = Some((request, change, table, found));
                     return Some(Input::ChangeUsers {
                         id: UNDER_WAY,
                         change,
@@ -174,18 +175,18 @@ impl Changes {
 
     /// Handles the store's outcome for the change in progress.
     pub(crate) fn ended(&mut self, outcome: &ClientOutcome, now_us: u64) {
-        let Some((wish, change, table, found)) = self.under_way.take() else {
+        let Some((request, change, table, found)) = self.under_way.take() else {
             return;
         };
         if *outcome == ClientOutcome::Done(Answer::Nil) {
             self.taken = change;
-            if now_us < wish.deadline_us || wish.id.is_some() {
-                self.waiting.push_front(wish);
+            if now_us < request.deadline_us || request.id.is_some() {
+                self.waiting.push_front(request);
             }
             return;
         }
-        for name in wish.change.names() {
-            let (by, user) = (&wish.by, String::from_utf8_lossy(name));
+        for name in request.change.names() {
+            let (by, user) = (&request.by, String::from_utf8_lossy(name));
             match table.get(name).map(|user| user.describe()) {
                 Some(now) => {
                     tracing::info!(target: AUDIT, by, change, now = &*String::from_utf8_lossy(&now), "user changed")
@@ -196,7 +197,7 @@ impl Changes {
         }
         let is_in_force = *outcome == ClientOutcome::Done(Answer::Ok);
         self.reply(
-            &wish,
+            &request,
             if is_in_force {
                 Ok(found)
             } else {
@@ -207,21 +208,25 @@ impl Changes {
 
     /// Fails the commands whose deadline has passed.
     pub(crate) fn expire(&mut self, now_us: u64) {
-        while let Some(at) = self.waiting.iter().position(|wish| wish.deadline_us <= now_us) {
-            let id = self.waiting.remove(at).and_then(|wish| wish.id);
+        while let Some(at) = self
+            .waiting
+            .iter()
+            .position(|request| request.deadline_us <= now_us)
+        {
+            let id = self.waiting.remove(at).and_then(|request| request.id);
             self.replies.extend(id.map(|id| (id, Err(NOT_BEGUN.to_owned()))));
         }
-        if let Some((wish, ..)) = self
+        if let Some((request, ..)) = self
             .under_way
             .as_mut()
-            .filter(|(wish, ..)| wish.deadline_us <= now_us)
+            .filter(|(request, ..)| request.deadline_us <= now_us)
         {
             self.replies
-                .extend(wish.id.take().map(|id| (id, Err(NOT_CONFIRMED.to_owned()))));
+                .extend(request.id.take().map(|id| (id, Err(NOT_CONFIRMED.to_owned()))));
         }
     }
 
-    fn reply(&mut self, wish: &Wish, changed: Changed) {
-        self.replies.extend(wish.id.map(|id| (id, changed)));
+    fn reply(&mut self, request: &ChangeRequest, changed: Changed) {
+        self.replies.extend(request.id.map(|id| (id, changed)));
     }
 }

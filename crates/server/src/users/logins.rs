@@ -11,15 +11,15 @@ use quorate_acl::{Digest, SlowHash};
 use quorate_store::RequestId;
 
 /// The most distinct login attempts that may wait, per host and in total.
-const HOST_GUESSES_MAX: usize = 64;
-const GUESSES_MAX: usize = 4096;
+const HOST_ATTEMPTS_MAX: usize = 64;
+const ATTEMPTS_MAX: usize = 4096;
 const PAUSE_US: u64 = 100_000;
 const REMEMBERED_MAX: usize = 16_384;
 
 /// A user's name and a password.
-pub(crate) type Guess = (Vec<u8>, Digest);
+pub(crate) type Credentials = (Vec<u8>, Digest);
 /// [`Credentials`] with the [salt](quorate_acl::Table::salt) of a user that came from another cluster.
-pub(crate) type SaltedGuess = (Vec<u8>, Digest, Option<u128>);
+pub(crate) type SaltedCredentials = (Vec<u8>, Digest, Option<u128>);
 
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) enum Arrival {
@@ -31,13 +31,13 @@ pub(crate) enum Arrival {
 #[derive(Default)]
 struct Host {
     /// The queued credentials, each with the logins that wait for them.
-    guesses: VecDeque<(SaltedGuess, Vec<RequestId>)>,
+    attempts: VecDeque<(SaltedCredentials, Vec<RequestId>)>,
     due_us: u64,
 }
 
 #[derive(Default)]
 pub(crate) struct Logins {
-    remembered: HashMap<SaltedGuess, SlowHash>,
+    remembered: HashMap<SaltedCredentials, SlowHash>,
     hosts: BTreeMap<String, Host>,
     waiting: usize,
     /// The host whose first attempt is being hashed.
@@ -45,22 +45,28 @@ pub(crate) struct Logins {
 }
 
 impl Logins {
-    pub(crate) fn arrive(&mut self, host: &str, guess: SaltedGuess, id: RequestId, now_us: u64) -> Arrival {
-        let waiting = self.hosts.get(host).map_or(0, |host| host.guesses.len());
-        if waiting >= HOST_GUESSES_MAX || self.waiting >= GUESSES_MAX {
+    pub(crate) fn arrive(
+        &mut self,
+        host: &str,
+        credentials: SaltedCredentials,
+        id: RequestId,
+        now_us: u64,
+    ) -> Arrival {
+        let waiting = self.hosts.get(host).map_or(0, |host| host.attempts.len());
+        if waiting >= HOST_ATTEMPTS_MAX || self.waiting >= ATTEMPTS_MAX {
             return Arrival::TooMany;
         }
-        if let Some(hash) = self.remembered.get(&guess) {
+        if let Some(hash) = self.remembered.get(&credentials) {
             return Arrival::Known(*hash);
         }
         let host = self.hosts.entry(host.to_owned()).or_insert_with(|| Host {
             due_us: now_us,
             ..Host::default()
         });
-        match host.guesses.iter_mut().find(|(known, _)| *known == guess) {
+        match host.attempts.iter_mut().find(|(known, _)| *known == credentials) {
             Some((_, ids)) => ids.push(id),
             None => {
-                host.guesses.push_back((guess, vec![id]));
+                host.attempts.push_back((credentials, vec![id]));
                 self.waiting += 1;
             }
         }
@@ -68,19 +74,19 @@ impl Logins {
     }
 
     /// The credentials to hash next, unless a hash is in progress or all hosts are pausing.
-    pub(crate) fn next(&mut self, now_us: u64) -> Option<SaltedGuess> {
+    pub(crate) fn next(&mut self, now_us: u64) -> Option<SaltedCredentials> {
         if self.busy.is_some() {
             return None;
         }
         self.hosts
-            .retain(|_, host| !host.guesses.is_empty() || host.due_us > now_us);
+            .retain(|_, host| !host.attempts.is_empty() || host.due_us > now_us);
         let (name, host) = self
             .hosts
             .iter()
             .filter(|(_, host)| host.due_us <= now_us)
             .min_by_key(|(_, host)| host.due_us)?;
         self.busy = Some(name.clone());
-        host.guesses.front().map(|(guess, _)| guess.clone())
+        host.attempts.front().map(|(credentials, _)| credentials.clone())
     }
 
     /// Completes the attempt that was being hashed. `accepts` gets the user's name, and says whether the hash is right.
@@ -93,19 +99,19 @@ impl Logins {
     ) -> Option<Checked> {
         let name = self.busy.take()?;
         let host = self.hosts.get_mut(&name)?;
-        let (guess, ids) = host.guesses.pop_front()?;
+        let (credentials, ids) = host.attempts.pop_front()?;
         self.waiting -= 1;
-        let is_right = accepts(&guess.0);
+        let is_right = accepts(&credentials.0);
         host.due_us = now_us + if is_right { 0 } else { PAUSE_US };
         if is_right {
             if self.remembered.len() >= REMEMBERED_MAX {
                 self.remembered.clear();
             }
-            self.remembered.insert(guess.clone(), hash);
+            self.remembered.insert(credentials.clone(), hash);
         }
         Some(Checked {
             host: name,
-            user: guess.0,
+            user: credentials.0,
             is_right,
             ids,
         })
@@ -126,38 +132,44 @@ mod tests {
 
     const HASH: SlowHash = SlowHash([1; 32]);
 
-    fn guess(number: usize) -> SaltedGuess {
+    fn credentials(number: usize) -> SaltedCredentials {
         (b"app".to_vec(), Digest::of(&number.to_le_bytes()), None)
     }
 
     #[test]
     fn a_host_that_guesses_is_slowed_and_then_refused_and_others_are_not() {
         let mut logins = Logins::default();
-        for number in 1..=HOST_GUESSES_MAX {
-            assert_eq!(logins.arrive("a", guess(number), RequestId(0), 0), Arrival::Waits);
+        for number in 1..=HOST_ATTEMPTS_MAX {
+            assert_eq!(
+                logins.arrive("a", credentials(number), RequestId(0), 0),
+                Arrival::Waits
+            );
         }
-        assert_eq!(logins.next(0), Some(guess(1)));
+        assert_eq!(logins.next(0), Some(credentials(1)));
         assert_eq!(logins.next(0), None, "one at a time");
         logins.hashed(HASH, |_| false, 0);
         assert_eq!(logins.next(PAUSE_US - 1), None);
         // A whole connection pool needs only one hash.
         for id in 0..1000 {
-            assert_eq!(logins.arrive("b", guess(0), RequestId(id), 1), Arrival::Waits);
+            assert_eq!(
+                logins.arrive("b", credentials(0), RequestId(id), 1),
+                Arrival::Waits
+            );
         }
-        assert_eq!(logins.next(PAUSE_US), Some(guess(0)));
+        assert_eq!(logins.next(PAUSE_US), Some(credentials(0)));
         assert_eq!(logins.hashed(HASH, |_| true, PAUSE_US).unwrap().ids.len(), 1000);
         assert_eq!(
-            logins.arrive("a", guess(0), RequestId(0), PAUSE_US),
+            logins.arrive("a", credentials(0), RequestId(0), PAUSE_US),
             Arrival::Known(HASH)
         );
         assert_eq!(
-            logins.arrive("a", guess(99), RequestId(0), PAUSE_US),
+            logins.arrive("a", credentials(99), RequestId(0), PAUSE_US),
             Arrival::Waits
         );
         assert_eq!(
-            logins.arrive("a", guess(0), RequestId(0), PAUSE_US),
+            logins.arrive("a", credentials(0), RequestId(0), PAUSE_US),
             Arrival::TooMany
         );
-        assert_eq!(logins.next(PAUSE_US), Some(guess(2)));
+        assert_eq!(logins.next(PAUSE_US), Some(credentials(2)));
     }
 }

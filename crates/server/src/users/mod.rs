@@ -17,17 +17,17 @@ use quorate_acl::{SlowHash, Table};
 use quorate_resp::client::Refusal;
 use quorate_store::{ClientOutcome, Input, RequestId, Times};
 
-use self::changes::{Changed, Changes, Wish};
+use self::changes::{ChangeRequest, Changed, Changes};
 
-use self::logins::{Arrival, Checked, Logins, SaltedGuess};
+use self::logins::{Arrival, Checked, Logins, SaltedCredentials};
 use self::refusals::Refusals;
 use crate::pool::{Inbox, Pool};
 use crate::status::Counters;
-use crate::{AUDIT, is_told};
+use crate::{AUDIT, should_log};
 
 enum Hashed {
     Login(SlowHash),
-    Change(Wish),
+    Change(ChangeRequest),
 }
 
 /// A worker's users. Logins and changes both have their passwords hashed on its `passwords` thread, one at a time.
@@ -72,19 +72,19 @@ impl Users {
         &mut self,
         id: RequestId,
         host: &str,
-        guess: SaltedGuess,
+        credentials: SaltedCredentials,
         now_us: u64,
         counters: &mut Counters,
     ) -> Arrival {
-        let arrival = self.logins.arrive(host, guess, id, now_us);
+        let arrival = self.logins.arrive(host, credentials, id, now_us);
         match arrival {
             Arrival::Known(_) => {}
             Arrival::Waits => self.hash_next_login(now_us),
             Arrival::TooMany => {
                 counters.logins_throttled += 1;
                 let times = counters.logins_throttled;
-                if is_told(times) {
-                    tracing::warn!(target: AUDIT, host, times, "too many logins wait; further ones are refused");
+                if should_log(times) {
+                    tracing::warn!(target: AUDIT, host, times, "too many logins are queued, so further ones are refused; check this host for wrong passwords");
                 }
             }
         }
@@ -98,14 +98,14 @@ impl Users {
         }
     }
 
-    pub(crate) fn begin_change(&self, mut wish: Wish) {
+    pub(crate) fn begin_change(&self, mut request: ChangeRequest) {
         let cluster = self.cluster;
         self.hash(move || {
-            if let Some(rules) = wish.change.rules_mut() {
+            if let Some(rules) = request.change.rules_mut() {
                 let salt = rules.salt.unwrap_or(cluster);
                 rules.hash(|user, password| SlowHash::of(salt, user, password));
             }
-            Hashed::Change(wish)
+            Hashed::Change(request)
         });
     }
 
@@ -120,7 +120,7 @@ impl Users {
         let mut logins = Vec::new();
         for hashed in all {
             match hashed {
-                Hashed::Change(wish) => self.changes.push(wish),
+                Hashed::Change(request) => self.changes.push(request),
                 Hashed::Login(hash) => {
                     let users = self.changes.table();
                     let accepts = |name: &[u8]| {
@@ -170,7 +170,7 @@ impl Users {
         let times = self.refusals.add(refusal, wall_ms);
         counters.commands_denied += u64::from(!is_login);
         counters.logins_failed += u64::from(is_login);
-        if is_login && is_told(times) {
+        if is_login && should_log(times) {
             tracing::warn!(target: AUDIT, user = &*user, client, times, "login failed");
         }
     }

@@ -22,10 +22,10 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
 use super::node::{ApiError, Node};
-use crate::calls::{Caller, Line, Proof};
+use crate::calls::{Caller, Dispatcher, Proof};
 use crate::certificates::Certificates;
 use crate::status::Shared;
-use crate::users::logins::Guess;
+use crate::users::logins::Credentials;
 
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// The timeout and size limit for a request's headers. The timeout includes the idle time before the request.
@@ -33,17 +33,17 @@ const HEAD_MAX: Duration = Duration::from_secs(120);
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
 /// What all HTTP connections share: the security settings, and the dispatcher for typed calls.
-pub(crate) struct Door {
+pub(crate) struct Endpoint {
     pub(crate) certificates: Arc<Certificates>,
     pub(crate) serves_plain: bool,
     pub(crate) open_metrics: bool,
-    pub(crate) line: Arc<Line>,
+    pub(crate) dispatcher: Arc<Dispatcher>,
 }
 
 #[derive(Clone)]
-struct Visitor {
+struct ConnectionInfo {
     address: SocketAddr,
-    door: Arc<Door>,
+    endpoint: Arc<Endpoint>,
     shared: Arc<Shared>,
     /// The connection is unencrypted, although the node requires TLS.
     lacks_tls: bool,
@@ -55,7 +55,7 @@ pub(super) async fn serve(
     mut listener: TcpListener,
     most: usize,
     router: Router,
-    door: Arc<Door>,
+    endpoint: Arc<Endpoint>,
     shared: Arc<Shared>,
 ) {
     let mut open = VecDeque::<JoinHandle<_>>::new();
@@ -68,35 +68,35 @@ pub(super) async fn serve(
             oldest.abort();
             let _ = oldest.await;
         }
-        let visitor = Visitor {
+        let connection = ConnectionInfo {
             address,
-            door: Arc::clone(&door),
+            endpoint: Arc::clone(&endpoint),
             shared: Arc::clone(&shared),
             lacks_tls: false,
         };
-        open.push_back(tokio::spawn(greet(socket, router.clone(), visitor)));
+        open.push_back(tokio::spawn(handshake(socket, router.clone(), connection)));
     }
 }
 
-async fn greet(socket: TcpStream, router: Router, mut visitor: Visitor) -> io::Result<()> {
-    if let Some(config) = visitor.door.certificates.get().clients {
+async fn handshake(socket: TcpStream, router: Router, mut connection: ConnectionInfo) -> io::Result<()> {
+    if let Some(config) = connection.endpoint.certificates.get().clients {
         let mut first = [0];
         timeout(HANDSHAKE_MAX, socket.peek(&mut first)).await??;
         if first == [quorate_tls::HANDSHAKE] {
             let socket = timeout(HANDSHAKE_MAX, TlsAcceptor::from(config).accept(socket)).await??;
-            return answer(socket, router, visitor).await;
+            return answer(socket, router, connection).await;
         }
-        visitor.lacks_tls = !visitor.door.serves_plain;
+        connection.lacks_tls = !connection.endpoint.serves_plain;
     }
-    answer(socket, router, visitor).await
+    answer(socket, router, connection).await
 }
 
 async fn answer(
     socket: impl AsyncRead + AsyncWrite + Unpin,
     router: Router,
-    visitor: Visitor,
+    connection: ConnectionInfo,
 ) -> io::Result<()> {
-    let service = TowerToHyperService::new(router.layer(from_fn_with_state(visitor, guard)));
+    let service = TowerToHyperService::new(router.layer(from_fn_with_state(connection, guard)));
     let mut http = hyper::server::conn::http1::Builder::new();
     http.timer(TokioTimer::new())
         .header_read_timeout(HEAD_MAX)
@@ -109,19 +109,19 @@ async fn answer(
 /// Access control middleware. Requests under `/v1` are authorized by the worker, as typed calls. Health checks are open
 /// to all, and other pages need permission to run INFO.
 async fn guard(
-    State(visitor): State<Visitor>,
+    State(connection): State<ConnectionInfo>,
     mut request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
-    let Visitor {
+    let ConnectionInfo {
         address,
-        door,
+        endpoint,
         shared,
         lacks_tls,
-    } = visitor;
+    } = connection;
     let path = request.uri().path();
     if matches!(path, "/healthz" | "/readyz" | "/servez" | "/health" | "/ready")
-        || path == "/metrics" && door.open_metrics
+        || path == "/metrics" && endpoint.open_metrics
     {
         return Ok(next.run(request).await);
     }
@@ -141,7 +141,7 @@ async fn guard(
         .map(Proof::Password);
     let is_call = path.strip_prefix("/v1/").is_some_and(|rest| !rest.is_empty());
     let needs_right = !is_call && (!is_open || login.is_some());
-    let node = Node::new(Arc::clone(&door.line), Caller { address, login });
+    let node = Node::new(Arc::clone(&endpoint.dispatcher), Caller { address, login });
     if needs_right {
         match node.ask(api::Request::Observe).await {
             // A partitioned node cannot confirm its users. The page contains no data and can explain the problem, so it
@@ -155,7 +155,7 @@ async fn guard(
 }
 
 /// The credentials in an `Authorization: Basic` header.
-fn login(headers: &HeaderMap) -> Option<Guess> {
+fn login(headers: &HeaderMap) -> Option<Credentials> {
     let (scheme, encoded) = headers
         .get(header::AUTHORIZATION)?
         .to_str()

@@ -55,8 +55,8 @@ tally! {
     ended,
 }
 
-struct Mailbox<L> {
-    letters: Vec<L>,
+struct Mailbox<M> {
+    messages: Vec<M>,
     /// When the oldest waiting message was sent.
     since_us: u64,
     /// The worker is blocked in its poll, so the next message must wake it.
@@ -66,19 +66,19 @@ struct Mailbox<L> {
     assigned: u64,
 }
 
-impl<L> Mailbox<L> {
-    fn on_their_way(&self) -> u64 {
+impl<M> Mailbox<M> {
+    fn in_transit(&self) -> u64 {
         self.assigned
             .saturating_sub(self.tally.accepted + self.tally.refused)
     }
 }
 
-struct State<L> {
-    boxes: Vec<Mailbox<L>>,
+struct State<M> {
+    boxes: Vec<Mailbox<M>>,
     is_closed: bool,
 }
 
-impl<L> State<L> {
+impl<M> State<M> {
     fn others(&self, of: Worker) -> Tally {
         of.others()
             .fold(Tally::default(), |sum, other| sum.plus(&self.boxes[other].tally))
@@ -87,9 +87,9 @@ impl<L> State<L> {
 
 /// What a worker finds when it checks its mailbox before polling.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Look {
-    Nothing,
-    Letters,
+pub(crate) enum MailboxState {
+    Empty,
+    HasMessages,
     /// The node is ending.
     Closed,
 }
@@ -99,19 +99,19 @@ pub(crate) enum Look {
 pub(crate) struct Assigned {
     pub(crate) worker: usize,
     /// If false, the worker must close an unauthenticated connection or refuse the new one.
-    pub(crate) has_room: bool,
+    pub(crate) has_capacity: bool,
 }
 
-pub(crate) struct Post<L> {
-    state: Mutex<State<L>>,
+pub(crate) struct Mailboxes<M> {
+    state: Mutex<State<M>>,
     wakers: Vec<Arc<Waker>>,
 }
 
-impl<L> Post<L> {
+impl<M> Mailboxes<M> {
     /// Creates a mailbox for each worker, given its waker.
     pub(crate) fn new(wakers: Vec<Arc<Waker>>) -> Self {
         let empty = |_| Mailbox {
-            letters: Vec::new(),
+            messages: Vec::new(),
             since_us: 0,
             is_asleep: false,
             tally: Tally::default(),
@@ -127,48 +127,48 @@ impl<L> Post<L> {
     }
 
     /// Sends messages, each paired with the number of the receiving worker.
-    pub(crate) fn send(&self, letters: impl Iterator<Item = (usize, L)>, now_us: u64) {
+    pub(crate) fn send(&self, messages: impl Iterator<Item = (usize, M)>, now_us: u64) {
         let mut to_wake = 0_u64;
         let mut state = self.lock();
-        for (to, letter) in letters {
+        for (to, message) in messages {
             let mailbox = &mut state.boxes[to];
-            if mailbox.letters.is_empty() {
+            if mailbox.messages.is_empty() {
                 mailbox.since_us = now_us;
                 to_wake |= u64::from(std::mem::take(&mut mailbox.is_asleep)) << to;
             }
-            mailbox.letters.push(letter);
+            mailbox.messages.push(message);
         }
         drop(state);
         self.wake(to_wake);
     }
 
     /// Moves a worker's messages into an empty list. Returns the sum of the other workers' tallies.
-    pub(crate) fn take(&self, worker: Worker, into: &mut Vec<L>) -> Tally {
+    pub(crate) fn take(&self, worker: Worker, into: &mut Vec<M>) -> Tally {
         let mut state = self.lock();
         let mailbox = &mut state.boxes[worker.number];
         mailbox.is_asleep = false;
-        std::mem::swap(&mut mailbox.letters, into);
+        std::mem::swap(&mut mailbox.messages, into);
         state.others(worker)
     }
 
     /// Publishes a worker's tally and checks its mailbox. If the worker `sleeps` next, a new message wakes it.
-    pub(crate) fn look(&self, worker: Worker, tally: Tally, sleeps: bool) -> Look {
+    pub(crate) fn check(&self, worker: Worker, tally: Tally, sleeps: bool) -> MailboxState {
         let mut state = self.lock();
         let is_closed = state.is_closed;
         let mailbox = &mut state.boxes[worker.number];
         (mailbox.tally, mailbox.is_asleep) = (tally, sleeps);
-        match mailbox.letters[..] {
-            _ if is_closed => Look::Closed,
-            [] => Look::Nothing,
-            _ => Look::Letters,
+        match mailbox.messages[..] {
+            _ if is_closed => MailboxState::Closed,
+            [] => MailboxState::Empty,
+            _ => MailboxState::HasMessages,
         }
     }
 
     /// Finds another worker that has not taken its messages for a long time.
     pub(crate) fn stuck(&self, worker: Worker, now_us: u64) -> Option<usize> {
         let state = self.lock();
-        let is_stuck = |mailbox: &Mailbox<L>| {
-            !mailbox.letters.is_empty() && mailbox.tally.ended == 0 && now_us > mailbox.since_us + STUCK_US
+        let is_stuck = |mailbox: &Mailbox<M>| {
+            !mailbox.messages.is_empty() && mailbox.tally.ended == 0 && now_us > mailbox.since_us + STUCK_US
         };
         worker
             .others()
@@ -180,24 +180,24 @@ impl<L> Post<L> {
     pub(crate) fn assign(&self, own: Tally, most: u64) -> Assigned {
         let boxes = &mut self.lock().boxes;
         boxes[0].tally = own;
-        let load = |worker: &usize| boxes[*worker].tally.served + boxes[*worker].on_their_way();
-        let has_room = (0..boxes.len()).map(|worker| load(&worker)).sum::<u64>() < most;
-        let may_have_a_stranger = |worker: &usize| {
+        let load = |worker: &usize| boxes[*worker].tally.served + boxes[*worker].in_transit();
+        let has_capacity = (0..boxes.len()).map(|worker| load(&worker)).sum::<u64>() < most;
+        let may_evict = |worker: &usize| {
             let mailbox = &boxes[*worker];
-            mailbox.tally.newcomers > 0 && mailbox.on_their_way() < BEYOND_MAX
+            mailbox.tally.newcomers > 0 && mailbox.in_transit() < BEYOND_MAX
         };
         // In a tie the first worker loses, since it also handles the peers.
         let workers = (0..boxes.len()).rev();
-        let worker = if has_room {
+        let worker = if has_capacity {
             workers.min_by_key(load)
         } else {
             workers
-                .filter(may_have_a_stranger)
+                .filter(may_evict)
                 .max_by_key(|worker| boxes[*worker].tally.newcomers)
         };
         let worker = worker.unwrap_or(0);
         boxes[worker].assigned += 1;
-        Assigned { worker, has_room }
+        Assigned { worker, has_capacity }
     }
 
     /// Makes all workers end when they next check their mailbox.
@@ -219,7 +219,7 @@ impl<L> Post<L> {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State<L>> {
+    fn lock(&self) -> MutexGuard<'_, State<M>> {
         // No code under the lock can leave the state inconsistent, so poisoning is ignored.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -233,12 +233,12 @@ mod tests {
 
     use super::*;
 
-    fn post() -> (Post<u8>, [Poll; 3]) {
+    fn mailboxes() -> (Mailboxes<u8>, [Poll; 3]) {
         let polls = [(); 3].map(|()| Poll::new().unwrap());
         let wakers = polls
             .iter()
             .map(|poll| Arc::new(Waker::new(poll.registry(), Token(0)).unwrap()));
-        (Post::new(wakers.collect()), polls)
+        (Mailboxes::new(wakers.collect()), polls)
     }
 
     fn worker(number: usize) -> Worker {
@@ -252,29 +252,38 @@ mod tests {
     }
 
     #[test]
-    fn letters_keep_their_order_and_wake_only_who_sleeps() {
-        let (post, mut polls) = post();
-        assert_eq!(post.look(worker(1), Tally::default(), true), Look::Nothing);
-        post.send([(1, 7), (2, 8), (1, 9)].into_iter(), 0);
+    fn messages_keep_their_order_and_wake_only_a_sleeping_worker() {
+        let (mailboxes, mut polls) = mailboxes();
+        assert_eq!(
+            mailboxes.check(worker(1), Tally::default(), true),
+            MailboxState::Empty
+        );
+        mailboxes.send([(1, 7), (2, 8), (1, 9)].into_iter(), 0);
         assert_eq!(polls.each_mut().map(is_woken), [false, true, false]);
-        assert_eq!(post.look(worker(2), Tally::default(), true), Look::Letters);
-        let mut letters = Vec::new();
-        post.take(worker(1), &mut letters);
-        assert_eq!(letters, [7, 9]);
+        assert_eq!(
+            mailboxes.check(worker(2), Tally::default(), true),
+            MailboxState::HasMessages
+        );
+        let mut messages = Vec::new();
+        mailboxes.take(worker(1), &mut messages);
+        assert_eq!(messages, [7, 9]);
 
-        assert_eq!(post.stuck(worker(0), STUCK_US), None);
-        assert_eq!(post.stuck(worker(0), STUCK_US + 1), Some(2));
-        post.close();
-        assert_eq!(post.stuck(worker(0), STUCK_US + 1), None);
-        assert_eq!(post.look(worker(2), Tally::default(), true), Look::Closed);
+        assert_eq!(mailboxes.stuck(worker(0), STUCK_US), None);
+        assert_eq!(mailboxes.stuck(worker(0), STUCK_US + 1), Some(2));
+        mailboxes.close();
+        assert_eq!(mailboxes.stuck(worker(0), STUCK_US + 1), None);
+        assert_eq!(
+            mailboxes.check(worker(2), Tally::default(), true),
+            MailboxState::Closed
+        );
     }
 
     #[test]
-    fn connections_on_their_way_count_against_the_limit() {
-        let (post, _polls) = post();
+    fn connections_in_transit_count_against_the_limit() {
+        let (mailboxes, _polls) = mailboxes();
         let assign = || {
-            let Assigned { worker, has_room } = post.assign(Tally::default(), 4);
-            (worker, has_room)
+            let Assigned { worker, has_capacity } = mailboxes.assign(Tally::default(), 4);
+            (worker, has_capacity)
         };
         assert_eq!(
             [(); 4].map(|()| assign()),
@@ -286,7 +295,7 @@ mod tests {
             newcomers: 1,
             ..Tally::default()
         };
-        post.look(worker(1), with_a_stranger, false);
+        mailboxes.check(worker(1), with_a_stranger, false);
         assert!((0..BEYOND_MAX).all(|_| assign() == (1, false)));
         assert_eq!(assign(), (0, false));
     }

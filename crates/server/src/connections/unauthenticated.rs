@@ -12,18 +12,18 @@ pub(super) const HANDSHAKES_PER_TURN: usize = 16;
 const HANDSHAKE_US_MAX: u64 = 10_000_000;
 
 impl Connection {
-    pub(super) fn is_stranger(&self) -> bool {
+    pub(super) fn is_unauthenticated(&self) -> bool {
         self.socket.awaits_handshake() || !self.session.is_logged_in()
     }
 }
 
 impl Connections {
     /// Closes the oldest unauthenticated connection, to free capacity for a new one. Returns whether there was one.
-    pub(crate) fn close_a_stranger(&mut self, registry: &Registry) -> bool {
+    pub(crate) fn evict_unauthenticated(&mut self, registry: &Registry) -> bool {
         while let Some((_, (at, _))) = self.newcomers.pop_first() {
             if self
                 .get(at)
-                .is_some_and(|connection| connection.is_stranger() && !connection.refused)
+                .is_some_and(|connection| connection.is_unauthenticated() && !connection.refused)
             {
                 self.close(at, registry);
                 return true;
@@ -33,7 +33,7 @@ impl Connections {
     }
 
     /// Stops tracking the connections that have authenticated, and closes those whose handshake has timed out.
-    pub(super) fn look_at_newcomers(&mut self, now_us: u64, registry: &Registry) {
+    pub(super) fn check_newcomers(&mut self, now_us: u64, registry: &Registry) {
         let mut late = Vec::new();
         self.newcomers.retain(|_, (at, since_us)| {
             let Some(connection) = &self.places[*at] else {
@@ -44,10 +44,10 @@ impl Connections {
             {
                 late.push(*at);
             }
-            connection.is_stranger()
+            connection.is_unauthenticated()
         });
         for at in late {
-            self.handshake_failed(at, &"it took too long");
+            self.handshake_failed(at, &"timed out");
             self.close(at, registry);
         }
     }
@@ -55,7 +55,7 @@ impl Connections {
     pub(super) fn handshake_failed(&mut self, at: usize, why: &dyn std::fmt::Display) {
         self.handshakes_failed += 1;
         let times = self.handshakes_failed;
-        if let Some(connection) = self.get(at).filter(|_| crate::is_told(times)) {
+        if let Some(connection) = self.get(at).filter(|_| crate::should_log(times)) {
             tracing::warn!(client = connection.session.peer(), %why, times, "client handshake failed");
         }
     }
