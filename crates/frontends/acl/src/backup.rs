@@ -134,7 +134,7 @@ mod tests {
         let second = restored(&new, &first.dump(1), 2).unwrap();
         assert_eq!(restored(&new, &second.dump(2), 3).unwrap().salt(b"app"), Some(1));
         assert_eq!(restored(&new, &second.dump(2), 1), Ok(first));
-        // It was hashed before the restore.
+        // This change was hashed before the restore.
         assert!(second.changed(&add, 2, 0).is_err());
         let reset = Change::Set(rules(b"app", "resetpass >word"));
         assert_eq!(second.changed(&reset, 2, 0).unwrap().salt(b"app"), None);
