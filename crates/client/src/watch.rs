@@ -9,7 +9,7 @@ use crate::{Client, Command, Error};
 
 /// Keys as they were at one moment. [`Client::watch`] creates it.
 ///
-/// It belongs to no connection, and may be dropped at any time.
+/// A watch is not tied to a connection, and may be dropped at any time.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Watch {
@@ -38,7 +38,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Those of a read. [`Error::Refused`] without keys, and until the cluster has switched to version 8.
+    /// See [`Error`]. [`Error::Refused`] without keys, and until the cluster has switched to version 8.
     pub async fn watch(&self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<Watch, Error> {
         let keys: Vec<Bytes> = keys
             .into_iter()

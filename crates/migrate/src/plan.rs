@@ -24,9 +24,9 @@ pub(crate) const UNFINISHED: &str = "quorate-unfinished:";
 /// What happens to a key that is there already.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub enum Existing {
-    /// It stays as it is.
+    /// The existing key is kept.
     Keep,
-    /// It gets the value and the deadline of the source.
+    /// The key gets the value and the deadline of the source.
     Replace,
 }
 
@@ -170,7 +170,7 @@ impl Planner {
             }
             Item::Command(command) if command.words[0] == "FLUSHALL" => self.choices.database.or(Some(0)),
             Item::Command(command) if self.choices.database.is_some() && command.crosses_databases() => {
-                // It may change the chosen database, whichever is selected.
+                // The command may change the chosen database, whichever one is selected.
                 let mut left_out =
                     LeftOut::command(Reason::OtherDatabase, 0, command.place, &command.words[0]);
                 left_out.database = None;

@@ -33,7 +33,7 @@ pub enum NotDone {
     /// Another leader's command took its place in the log. It is not applied and never will be (O1).
     #[error("the command was not applied: leadership changed first")]
     NotApplied,
-    /// It may be applied or not, now or later.
+    /// The command may or may not be applied, now or later.
     #[error("the command's outcome is unknown")]
     Unknown,
 }

@@ -248,7 +248,7 @@ impl Page {
     fn end(&mut self, part: Part, take: &mut Take<'_>) -> Result<(), Failure> {
         self.open = None;
         if part.is_first && part.value.elements() == 0 {
-            // It was removed meanwhile.
+            // The key was deleted meanwhile.
             return Ok(());
         }
         take(Item::Part(Part {

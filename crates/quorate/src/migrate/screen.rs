@@ -10,7 +10,7 @@ use quorate_migrate::{Observer, Progress};
 const NAMED_MAX: u64 = 20;
 
 pub(crate) struct Screen {
-    /// It is only drawn on a terminal.
+    /// The bar is drawn only on a terminal.
     bar: ProgressBar,
     named: AtomicU64,
 }
