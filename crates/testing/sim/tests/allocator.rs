@@ -1,5 +1,5 @@
-//! The same seed gives the same simulation under another allocator: nothing depends on where things lie in
-//! memory. This test has one of its own, which at the turn of a switch puts every block at another address.
+//! Tests that the simulation does not depend on memory addresses. The test has its own allocator, which can be switched
+//! to place every block at a different address, and a seed must give the same run either way.
 
 // A global allocator is unsafe to write; this one only moves what the system's gives.
 #![allow(unsafe_code)]
@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use quorate_sim::{Options, Profile, Report, run};
 
-/// Bytes in front of every block, so that a block can be moved without remembering by how much.
+/// The padding before every block. It is fixed, so that `dealloc` can find the underlying block.
 const ROOM: usize = 4096;
 
 static SCATTERS: AtomicBool = AtomicBool::new(false);
@@ -17,16 +17,15 @@ static SCATTERED: AtomicU64 = AtomicU64::new(0);
 
 struct Scattering;
 
-/// The layout with room in front, and how far the caller's block lies behind the system's: always `ROOM`, or the
-/// alignment where that is larger.
+/// The padded layout, and the offset of the caller's block in it: `ROOM`, or the alignment if that is larger.
 fn with_room(layout: Layout, behind: usize) -> Option<(Layout, usize)> {
     let front = ROOM.max(layout.align());
     let size = layout.size().checked_add(front)?.checked_add(behind)?;
     Some((Layout::from_size_align(size, layout.align()).ok()?, front))
 }
 
-/// Blocks of one size come from other places of the heap when what lies behind them varies; it is found again
-/// from the block's size alone, since it must be known when the block is given back.
+/// The padding after a block, which moves it to another size class. It depends only on the block's size, because
+/// `dealloc` must compute it again.
 fn behind(layout: Layout) -> usize {
     (layout.size().wrapping_mul(0x9E37_79B9) >> 7) % 3000
 }
@@ -39,7 +38,7 @@ unsafe impl GlobalAlloc for Scattering {
             return std::ptr::null_mut();
         };
         if SCATTERS.load(Ordering::Relaxed) {
-            // A block that is taken and given back first makes the next one come from elsewhere.
+            // Holding a temporary block makes the next one come from another address.
             let count = SCATTERED.fetch_add(1, Ordering::Relaxed);
             let size = 16 + (count.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 52) as usize;
             if let Ok(other) = Layout::from_size_align(size, 16) {

@@ -1,4 +1,5 @@
-//! Damage below the Raft log (P3, X-10): noticed by checksum, never served, rebuilt from the peers.
+//! Tests of disk damage (P3, X-10): it is detected by checksums, damaged data is never served, and the replica is
+//! rebuilt from its peers.
 
 use quorate_sim::{Counts, Fault, Options, Plan, Profile, World};
 
@@ -87,10 +88,9 @@ fn x_10_a_store_that_lost_its_engine_is_rebuilt_from_its_log_and_its_peers() {
     assert!(rebuilt > 20, "{rebuilt} looks");
 }
 
-/// Found by disk seed 2039: a replica was rebuilt and voted again; another one's log rotted; then power loss took
-/// from the first what its engine had not made durable, the end of its rebuilding with it. So two of three did not
-/// vote, each waiting for a leader whom only the other could elect, for ever. A rebuilding ends only once the
-/// engine has made durable what ends it.
+/// Regression test (seed 2039 of `disk`): a replica was rebuilt and voted again, and then another replica's log was
+/// damaged. A power loss undid the end of the first rebuild, which its engine had not made durable. Two of three
+/// replicas then did not vote, and no leader could ever be elected. A rebuild may only end once that is durable.
 #[test]
 fn a_rebuilt_replica_stays_rebuilt_after_power_loss() {
     let mut rotten = 0;

@@ -1,4 +1,4 @@
-//! The same seed gives the same simulation, event by event; without that a failure could not be replayed.
+//! Tests that a seed gives the same simulation every time, event by event. Replaying a failure depends on this.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,11 +1,12 @@
-//! Disks that are slow or full (rules H): the shards go on, nothing acknowledged is lost, and it ends by itself.
+//! Scripted tests of slow and full disks (rules H): shards stay available, no acknowledged write is lost, and the node
+//! recovers by itself.
 
 use quorate_sim::{Options, Plan, Profile, World};
 
 const SECOND: u64 = 1_000_000;
 const SHARD: usize = 1;
 
-/// Three nodes and one data shard in calm surroundings; clients that mostly write.
+/// Three nodes and one data shard without faults, and clients that mostly write.
 fn plan() -> Plan {
     let options = Options {
         nodes: Some(3),
@@ -30,8 +31,8 @@ fn plan() -> Plan {
     plan
 }
 
-/// the leader's disk stalls for 10 s while its network works, so that its heartbeats hold the others off.
-/// Its leadership leaves within two election timeouts, and does not come back while the disk stalls.
+/// the leader's disk stalls for 10 s while its network works, so its heartbeats prevent an election. It gives up
+/// its leadership within two election timeouts, and does not regain it while the disk is stalled.
 #[test]
 fn x_07_leadership_leaves_a_store_whose_disk_stalls() {
     for seed in 0..10 {
@@ -68,9 +69,9 @@ fn x_07_leadership_leaves_a_store_whose_disk_stalls() {
     }
 }
 
-/// the leader's disk runs full, then space comes back. It hands its leadership away and goes on as a
-/// follower; its log is collected. When the other follower goes away the quorum needs the full store: writes are
-/// refused, reads are not. With space again writes resume, and no process was restarted for it.
+/// the leader's disk fills up, and later has space again. The node transfers its leadership, continues as a
+/// follower, and compacts its log. When the other follower stops, the quorum needs the full store, so writes are
+/// refused but reads are not. Writes resume once there is space, without a restart.
 #[test]
 fn x_08_a_store_that_is_nearly_full_leads_nothing_and_resumes_by_itself() {
     // What is left must hold what clients write until the log is collected, and one transaction may have 8 KiB.
@@ -140,8 +141,7 @@ fn x_08_a_store_that_is_nearly_full_leads_nothing_and_resumes_by_itself() {
     }
 }
 
-/// Nothing that is written there becomes durable for 30 s although the store asks for it: it says so until that is over, and
-/// nobody else does.
+/// A node whose engine makes nothing durable for 30 s reports a stall until that ends. No other node does.
 #[test]
 fn a_state_engine_that_stands_still_is_told_of() {
     for seed in 0..4 {

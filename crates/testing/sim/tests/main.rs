@@ -1,4 +1,4 @@
-//! The tests of this crate's interface. They are one program, which is linked once and runs them side by side.
+//! The simulator's integration tests. They form one program, so that they are linked once and run in parallel.
 
 #![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
 

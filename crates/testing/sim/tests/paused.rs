@@ -1,15 +1,15 @@
-//! A host pauses a virtual machine, and its clocks with it. Nothing on the machine shows that, so a lease that ran out
-//! meanwhile seems to hold. What that may cost is exactly this: lease reads of the resumed node, until its lease ends by
-//! its own clock. Without leases it costs nothing.
+//! Scripted tests of a virtual machine that is paused together with its clocks. The node cannot detect the pause, so a
+//! lease that expired meanwhile still looks valid. The only permitted consequence is stale lease reads on that node
+//! until the lease ends by its own clock. Without leases nothing is stale.
 
 use quorate_sim::script::ClientId;
 use quorate_sim::{Call, Fault, Retry, SECOND, Setup, World};
 
-/// The leader's machine stands still until others have taken over and overwritten a value. When it goes on, it hears its
-/// clients before the other nodes. Returns the old leader and its client.
+/// Pauses the leader's machine until another leader has overwritten a value. When it resumes, it hears its clients
+/// before the other nodes. Returns the old leader and its client.
 fn resumed(leases: bool) -> (World, usize, ClientId) {
     let mut setup = Setup::new(3).leases(leases);
-    // Only the script pauses; lease reads may be stale then, and all else is checked.
+    // Weight 0 injects no random pauses, but tells the checkers that lease reads may be stale.
     setup.plan.faults.push((Fault::PausedMachine, 0));
     let mut world = setup.start();
     let old = world.await_leader(1).unwrap();

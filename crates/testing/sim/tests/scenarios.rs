@@ -1,8 +1,8 @@
-//! Histories written by hand: one sentence each, and the stories of what simulations have found.
+//! Scripted faults under the random workload: basic properties, and regression tests for bugs that seeds have found.
 
 use quorate_sim::{Options, Plan, Profile, World};
 
-/// Three nodes and one data shard in calm surroundings, with room for faults made by hand.
+/// Three nodes and one data shard without random faults.
 fn plan() -> Plan {
     let options = Options {
         nodes: Some(3),
@@ -74,9 +74,9 @@ fn power_loss_everywhere_at_once_loses_nothing_that_was_acknowledged() {
     }
 }
 
-/// Found by calm seed 8, a cluster of one: a read whose index was applied already when a quorum confirmed it
-/// waited for the next write of its shard, for ever if none came. Leases hid it on larger clusters. Reads are
-/// now answered in the turn that confirms them.
+/// Regression test (seed 8 of `calm`, one node): a read whose index was already applied when the quorum confirmed it
+/// waited for its shard's next write, possibly forever. Leases hid this on larger clusters. A read must be answered in
+/// the turn that confirms it.
 #[test]
 fn a_confirmed_read_does_not_wait_for_a_later_write() {
     for nodes in [1, 3] {
@@ -94,10 +94,9 @@ fn a_confirmed_read_does_not_wait_for_a_later_write() {
     }
 }
 
-/// Found by crashy seed 1: a killed process left batches in the page cache; the next one took what the engine
-/// showed as durable and forgot the log below it; then power failed, the engine fell back, and the node could
-/// not start, because its log began behind what was applied. Whoever opens a store makes the engine durable
-/// first (P1).
+/// Regression test (seed 1 of `crashy`): a killed process left engine writes in the page cache. The next process took
+/// them for durable and compacted the log. After a power loss the engine fell back to before the log's start, and the
+/// node could not start. Opening a store must make the engine durable first (P1).
 #[test]
 fn power_loss_after_a_kill_leaves_no_gap_between_engine_and_log() {
     for seed in 0..20 {
@@ -119,10 +118,9 @@ fn power_loss_after_a_kill_leaves_no_gap_between_engine_and_log() {
     }
 }
 
-/// Found by "everything" seed 247: a node forwarded an append, died, came back and forwarded another one. It
-/// counted its forwards from one again, so the leader's late answer to the first was taken for one to the
-/// second: an acknowledgement of a write that nobody had applied. The numbers of a process now start where no
-/// other's do.
+/// Regression test (seed 247 of `everything`): a node forwarded an append, restarted, and forwarded another with the
+/// same request number. The leader's late answer to the first acknowledged the second, which nobody had applied. Each
+/// process must start its numbers at a different value.
 #[test]
 fn an_answer_to_an_earlier_process_is_not_taken_for_one_to_this() {
     for seed in 0..20 {
@@ -145,9 +143,9 @@ fn an_answer_to_an_earlier_process_is_not_taken_for_one_to_this() {
     }
 }
 
-/// L2: a follower that restarts has forgotten that it heard the leader, whose lease may still run on the
-/// strength of its echo. It refuses its vote for an election timeout after its start; without that, a third
-/// node that does not hear the leader wins at once, and the old leader answers stale reads.
+/// L2: a follower that restarts has forgotten that it acknowledged the leader's lease. It must refuse to vote for an
+/// election timeout. Otherwise a third node that is cut off from the leader wins at once, and the old leader serves
+/// stale reads.
 #[test]
 fn a_follower_that_restarts_does_not_vote_while_a_lease_may_run() {
     for seed in 0..20 {

@@ -1,4 +1,5 @@
-//! What a script can do to a world, each thing by itself: a scenario can only be trusted if its faults happen.
+//! Tests of the scripting API itself, one feature at a time. A scenario can only be trusted if its faults really
+//! happen.
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -1,5 +1,5 @@
-//! How a snapshot travels: from a follower while there is one, no faster than allowed, and on from where it was after a
-//! loss.
+//! Scripted tests of snapshot transfer: a follower sends the snapshot if one can, the rate limit holds, and a transfer
+//! resumes after lost chunks.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,12 +13,12 @@ const KEYS: usize = 120;
 const VALUE_BYTES: usize = 1_000;
 const RATE: u64 = 60_000;
 
-/// Times that each chunk was sent, by snapshot and number, and when the first and the last one were.
+/// How often each chunk was sent, by snapshot id and chunk number, and the times of the first and last chunk.
 #[derive(Default)]
 struct Chunks {
     sent: BTreeMap<(u64, u32), u64>,
     span_us: Option<(u64, u64)>,
-    /// The nodes that sent some.
+    /// The nodes that sent chunks.
     senders: BTreeSet<usize>,
 }
 
@@ -33,18 +33,18 @@ struct Story {
     world: World,
     leader: usize,
     away: usize,
-    /// The third one, which is level with the leader.
+    /// The third node, which is up to date and sends the snapshot.
     feeder: usize,
     chunks: Rc<RefCell<Chunks>>,
 }
 
-/// A follower that comes back to a leader whose log begins behind it, with some two seconds of snapshot to come.
-/// `lose` decides which messages are lost.
+/// A follower returns after its leader has compacted the log, and needs a snapshot that takes about two seconds. `lose`
+/// decides which messages are lost.
 fn story(lose: impl FnMut(&Passing<'_>) -> bool + 'static) -> Story {
     story_that_begins_with(VALUE_BYTES, lose)
 }
 
-/// The same with a first value of so many bytes.
+/// Like `story`, with a first value of `first_bytes`.
 fn story_that_begins_with(first_bytes: usize, mut lose: impl FnMut(&Passing<'_>) -> bool + 'static) -> Story {
     let mut setup = Setup::new(3).log_bytes(4_000);
     setup.plan.store.snapshot_chunk_bytes = 1_000;
@@ -117,8 +117,8 @@ impl Story {
     }
 }
 
-/// Much more is written while the snapshot travels than the log keeps otherwise. The log waits for the follower, which
-/// needs no second snapshot; afterwards it is cut.
+/// While the snapshot is in transit, much more is written than the log normally retains. Compaction waits for the
+/// follower, which therefore needs no second snapshot.
 #[test]
 fn the_log_behind_a_snapshot_stays_until_the_follower_is_level() {
     let mut story = story(|_| false);
@@ -190,8 +190,8 @@ fn a_snapshot_goes_on_where_it_was_when_its_connection_breaks() {
     );
 }
 
-/// Found by seed 112 of profile everything: after a long value the sender waited for its share of the rate, the receiver
-/// gave the transfer up meanwhile, and all began anew, for ever.
+/// Regression test (seed 112 of `everything`): after a large value the sender waited for the rate limit, the receiver
+/// timed out meanwhile, and the transfer restarted forever.
 #[test]
 fn a_value_that_takes_longer_than_a_receiver_waits_does_not_start_the_snapshot_over() {
     let story = story_that_begins_with(8 * RATE as usize, |_| false);
@@ -200,7 +200,8 @@ fn a_value_that_takes_longer_than_a_receiver_waits_does_not_start_the_snapshot_o
     assert_eq!(world.counters(feeder).unwrap().snapshots_begun, 1);
 }
 
-/// Who has everything is not told that there is more: that would be refused, and the snapshot sent again.
+/// A receiver that has all chunks must not be told that more will follow. It would refuse, and the snapshot would be
+/// sent again.
 #[test]
 fn a_receiver_that_takes_long_to_install_is_sent_one_snapshot() {
     let mut story = story(|_| false);
@@ -224,7 +225,7 @@ fn a_snapshot_survives_lost_chunks_and_acknowledgements() {
             PeerMessage::SnapshotChunk(_) | PeerMessage::SnapshotAck(_)
         );
         count += u32::from(is_its);
-        // One in eight, without a period that could fall in step with what is sent again.
+        // Lose one in eight, without a period that could align with the retransmissions.
         is_its && count.wrapping_mul(0x9E37_79B9) >> 29 == 0
     });
     let feeder = story.feeder;
@@ -247,8 +248,8 @@ fn a_receiver_that_was_restarted_is_sent_the_snapshot_from_the_start() {
     assert_eq!((begun(feeder), begun(leader)), (1, 1), "then by the leader");
 }
 
-/// Found by seed 1795276288155709 of profile everything: a sender whose chunks had all been acknowledged waited for
-/// ever for a receiver that died before it could say that it had installed them, and fed it nothing else.
+/// Regression test (seed 1795276288155709 of `everything`): the receiver acknowledged all chunks and died before it
+/// reported the installation. The sender waited forever and sent it nothing else.
 #[test]
 fn a_receiver_that_dies_behind_the_last_chunk_is_fed_again() {
     let silent = Rc::new(RefCell::new(false));
@@ -267,7 +268,7 @@ fn a_receiver_that_dies_behind_the_last_chunk_is_fed_again() {
         .unwrap();
     story.world.crash(away);
     *silent.borrow_mut() = false;
-    // Meanwhile the log is cut behind what was sent.
+    // Meanwhile the log is compacted past the snapshot.
     let client = story.world.client("c");
     story.world.limit_client(client, &[leader]);
     for key in 0..20 {
@@ -352,8 +353,9 @@ fn a_leader_sends_the_snapshot_itself_when_it_hears_nothing_of_the_follower() {
     assert_eq!(chunks.borrow().snapshots(), 1, "nobody else did");
 }
 
-/// A store had all chunks of a snapshot, and its core was about to say that it had taken it, when the first chunk of a newer
-/// one came in the same turn. What was staged was thrown away, and the process stopped at a snapshot without data.
+/// Regression test: a store had all chunks of a snapshot, and its Raft core was about to accept it, when the first
+/// chunk of a newer snapshot arrived in the same turn. The staged data was discarded, and the process stopped on a
+/// snapshot without data.
 #[test]
 fn a_complete_snapshot_stays_until_the_core_has_spoken() {
     let held = Rc::new(RefCell::new((Vec::new(), true)));

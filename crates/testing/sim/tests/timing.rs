@@ -1,4 +1,4 @@
-//! L5: one node was given another timing than the others.
+//! Scripted tests in which one node has a different lease timing from the others (L5).
 
 use quorate_sim::{Call, Retry, SECOND, Setup, Violation, World};
 use quorate_store::LeaseTiming;
@@ -17,7 +17,7 @@ fn led_by(leader: usize, seed: u64, change: fn(&mut LeaseTiming)) -> World {
     world
 }
 
-/// The leader counts on ten times as long as its followers wait. It is cut off, and they go on without it.
+/// The leader's election timeout is ten times that of its followers. It is partitioned, and they continue without it.
 pub(crate) fn cut_off_a_patient_leader(seed: u64) -> Result<(), Violation> {
     let mut world = led_by(0, seed, |timing| timing.election_ticks *= 10);
     let (stays, moves) = (world.client("stays"), world.client("moves"));

@@ -1,4 +1,4 @@
-//! What workers of one store do to each other at moments that whole clusters hardly ever meet.
+//! Tests of races between the workers of one store that whole-cluster runs hardly ever hit (rules K).
 
 use quorate_controller::Controller;
 use quorate_proto::{CLUSTER_VERSION_MAX, Command, Feature, Op, PeerMessage, RaftEnvelope, Split};
@@ -61,7 +61,8 @@ fn pass_mail(from: &mut Store, to: &mut Store) {
     }
 }
 
-/// K3. The second worker is descheduled before it posts; meanwhile the connection breaks and another one begins.
+/// K3: the second worker is descheduled before it hands its message to the first. Meanwhile the connection breaks and
+/// is re-established.
 pub(crate) fn send_late() {
     let up = Input::PeerUp {
         store: PEER,
@@ -89,8 +90,8 @@ pub(crate) fn send_late() {
     }
 }
 
-/// K3. A question comes on a worker link that the second worker or another reads. The connection is replaced before it is
-/// read, before the second worker has it, before that has sent its answer, or never.
+/// K3: a query arrives on a worker link, which the second worker or a third one reads. The connection is replaced
+/// before the query is read, before the second worker has it, before the answer is sent, or never.
 pub(crate) fn use_an_old_worker_link() {
     let up = Input::PeerUp {
         store: PEER,
@@ -108,7 +109,7 @@ pub(crate) fn use_an_old_worker_link() {
             number,
             message,
         };
-        // It stands for a third worker, whose mail keeps no order with the first one's.
+        // This stands in for a third worker, whose messages are not ordered with the first worker's.
         let [mut reader, _] = two_workers();
         reader.handle(TIMES, up.clone()).unwrap();
         reader.mail().clear();
@@ -158,8 +159,8 @@ fn from_leader(shard: ShardId, to: ReplicaId, body: MessageBody) -> Input {
     Input::Peer { from: PEER, message }
 }
 
-/// K2. The second worker applies a split. The first one, which is to have the new shard, hears from its leader before it
-/// reads its mail. An empty replica would overwrite the state that the split has written.
+/// K2: the second worker applies a split. The first worker, which will own the new shard, hears from that shard's
+/// leader before it reads its mailbox. An empty replica would overwrite the state that the split has written.
 pub(crate) fn hear_of_a_child_early() {
     let [mut first, mut second] = two_workers();
     let parent = second.descriptor(ShardId(1)).unwrap().clone();

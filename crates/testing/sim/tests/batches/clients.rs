@@ -1,4 +1,4 @@
-//! ONCE, WATCH, MGET and pipelines over shards.
+//! Scripted tests of ONCE, WATCH, MGET and pipelines across shards.
 
 use quorate_resp::client::PipelineOrder;
 use quorate_sim::Setup;
@@ -102,7 +102,7 @@ fn a_watch_sees_a_write_that_was_proposed_before_it(seed: u64) -> Played {
     stage.end()
 }
 
-/// It does not see one of another key in the slot.
+/// A watch is not broken by a write to another key in the same slot.
 fn a_watch_sees_a_write_of_its_own_batch(seed: u64) -> Played {
     let mut stage = Stage::new(seed)?;
     let watches = ["watch a", "watch {a}other"].map(|watch| stage.send(B, watch));
@@ -119,7 +119,8 @@ fn a_watch_sees_a_write_of_its_own_batch(seed: u64) -> Played {
     stage.end()
 }
 
-/// Seed 699 of the profile `transactions`. The flush dropped the earlier writes of its batch, so no shard heard of the key.
+/// Regression test (seed 699 of `transactions`): the flush dropped the earlier writes of its batch, so no shard learned
+/// that the key had changed.
 fn a_watch_sees_a_key_that_a_batch_has_made_and_flushed(seed: u64) -> Played {
     let mut stage = Stage::new(seed)?;
     let watches = ["watch a", "watch b"].map(|watch| stage.send(B, watch));
@@ -138,7 +139,7 @@ fn a_watch_sees_a_key_that_a_batch_has_made_and_flushed(seed: u64) -> Played {
     stage.end()
 }
 
-/// Its own first run does not break the watch, but a write after an attempt that was lost does.
+/// A transaction's own first execution does not break its watch, but a write after a lost attempt does.
 fn a_repeat_carries_its_watch(seed: u64) -> Played {
     let mut stage = Stage::new(seed)?;
     let id = stage.ask(A, "once open")?;
@@ -182,7 +183,7 @@ fn work_is_announced_after_it_is_written(seed: u64) -> Played {
     stage.end()
 }
 
-/// Its first request is a wait, which the pipeline took for a plain read.
+/// Regression test: the first request of a blocking move is a wait, which the pipeline took for a plain read.
 fn a_blocking_move_announces_work_after_it_is_written(seed: u64) -> Played {
     let mut stage = Stage::new(seed)?;
     for command in ["blmove {a}from a left left 1", "brpoplpush {a}from a 1"] {
@@ -236,7 +237,7 @@ fn work_is_not_announced_after_a_failure(seed: u64) -> Played {
     stage.end()
 }
 
-/// The pipeline knew only the first request of a blocking command, which is a read.
+/// Regression test: the pipeline only saw the first request of a blocking command, which is a read.
 fn work_is_not_announced_after_a_pop_that_has_failed(seed: u64) -> Played {
     let mut stage = Stage::new(seed)?;
     stage.check(A, "rpush b 1", "1")?;

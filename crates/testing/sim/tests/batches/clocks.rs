@@ -1,4 +1,4 @@
-//! Which clock a transaction over shards goes by (T5 to T7).
+//! Scripted tests of which node's clock a cross-shard transaction uses (T5 to T7).
 
 use quorate_sim::Violation;
 use quorate_sim::script::BatchStep::LockSlots;
@@ -121,7 +121,7 @@ fn fields_expire_by_the_clock_of_their_leader(seed: u64) -> Played {
     Ok(())
 }
 
-/// The databases from 1 on lie in the shard of `b`.
+/// Databases other than 0 are stored in the shard of `b`.
 fn a_key_keeps_its_time_to_live_on_the_way_to_another_shard(seed: u64) -> Played {
     for off_ms in [3000, -3000, 0] {
         let mut stage = stage_with(seed, (B, off_ms))?;

@@ -1,4 +1,5 @@
-//! When a batch takes effect, and who may say how it has ended.
+//! Scripted tests of the commit decision of a cross-shard batch: when the batch takes effect, and which node may report
+//! its outcome.
 
 use quorate_sim::SECOND;
 use quorate_sim::script::BatchStep::{Decide, Finish, LockSlots, Prepare, Question};
@@ -17,7 +18,7 @@ scenes! {
     a_key_that_a_batch_found_expired_stays_so
 }
 
-/// The first hold is lost with its leader before the second is granted.
+/// The first lock is lost with its leader before the second is granted.
 fn all_slots_are_held_at_one_moment(seed: u64) -> Played {
     let mut stage = Stage::new(seed)?;
     for (first, reply) in [("ping", "PONG"), ("incr c", "1")] {
@@ -45,7 +46,7 @@ fn a_running_batch_is_not_called_aborted(seed: u64) -> Played {
     stage.end()
 }
 
-/// It has the entry, but does not know that it is committed.
+/// The new coordinator has the decision's entry, but does not know that it is committed.
 fn a_successor_inherits_a_decision(seed: u64) -> Played {
     let mut stage = Stage::new(seed)?;
     let decider = stage.decider;
@@ -80,7 +81,8 @@ fn a_predecessor_knows_nothing_of_a_batch(seed: u64) -> Played {
     stage.end()
 }
 
-/// It steps down without knowing that the others have the entry. What it says then reaches only one shard.
+/// The coordinator steps down without knowing that the others have the decision's entry. What it then says reaches only
+/// one shard.
 fn a_decision_outlives_its_proposer(seed: u64) -> Played {
     let mut stage = Stage::new(seed)?;
     let decider = stage.decider;

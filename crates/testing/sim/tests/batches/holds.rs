@@ -1,4 +1,4 @@
-//! What meets a held or prepared slot.
+//! Scripted tests of requests, leader changes, snapshots and splits that meet a locked or prepared slot.
 
 use quorate_sim::script::BatchStep::{LockSlots, Prepare};
 use quorate_sim::script::MessageKind;
@@ -24,7 +24,8 @@ scenes! {
     other_slots_change_beside_a_prepared_one
 }
 
-/// The copy has read `a` and let it go. So it comes before the next write of `a`, and before all that follows that.
+/// The copy has read `a` and unlocked it. It is therefore ordered before the next write of `a`, and before everything
+/// that follows that write.
 fn a_read_waits_for_a_prepare_that_is_late(seed: u64) -> Played {
     let mut stage = Stage::new(seed)?;
     stage.check(A, "set a 1", "OK")?;
@@ -75,7 +76,7 @@ fn a_hold_waits_for_a_write_that_is_proposed(seed: u64) -> Played {
     stage.end()
 }
 
-/// The coordinator's machine stands still for less than an election timeout, and so does not give up its batch.
+/// The coordinator's machine is paused for less than an election timeout, and so does not give up its batch.
 fn a_hold_that_has_ended_does_not_come_back(seed: u64) -> Played {
     let mut stage = Stage::of(Setup::new(3).ticks(50, 2, 40).leases(false), seed)?;
     let (sent, hold) = stage.stop_at(LockSlots, INCREMENT)?;
@@ -168,7 +169,7 @@ fn a_split_waits_for_a_finish(seed: u64) -> Played {
     stage.end()
 }
 
-/// A leader whose machine has stood still trusts its lease, and the coordinator has not heard of its successor.
+/// A leader whose machine was paused still trusts its lease, and the coordinator has not heard of its successor.
 fn a_write_never_rests_on_a_lease(seed: u64) -> Played {
     let mut setup = Setup::new(5);
     setup.plan.faults.push((Fault::PausedMachine, 0));

@@ -1,4 +1,4 @@
-//! Transactions over shards on a network in which one link is cut, or all are slow.
+//! Scripted tests of cross-shard transactions on a network in which one link is cut, or all are slow.
 
 use quorate_sim::script::BatchStep::Finish;
 use quorate_sim::script::{LinkFailure, MILLISECOND, MessageKind, Verdict};
@@ -13,8 +13,8 @@ scenes! {
     a_write_that_was_never_proposed_is_not_applied
 }
 
-/// The link was cut before a Finish had crossed it. The slot stayed held for as long as the cut lasted, and its keys could not be
-/// read through any node, although every shard had a leader and a majority.
+/// Regression test: the link was cut before a Finish had crossed it. The slot stayed locked for as long as the cut
+/// lasted, and its keys could not be read through any node, although every shard had a leader and a majority.
 fn a_cut_between_coordinator_and_participant_closes_no_key(seed: u64) -> Played {
     for how in [LinkFailure::Reset, LinkFailure::Silent, LinkFailure::OneWay] {
         let mut stage = Stage::new(seed)?;
@@ -74,8 +74,9 @@ fn writes_keep_their_order_when_the_path_changes(seed: u64) -> Played {
     stage.end()
 }
 
-/// A leader refused a parked write shortly before its deadline. The refusal came too late, or the write was sent again and
-/// was on its way at the deadline. Either way its client got `UNKNOWN`. Writes wait at a held slot and at the coordinator.
+/// Regression test: a leader refused a waiting write shortly before its deadline. The refusal arrived too late, or the
+/// retry was in flight at the deadline, so the client got `UNKNOWN`. Here writes wait at a locked slot and at the
+/// coordinator.
 fn a_write_that_was_never_proposed_is_not_applied(seed: u64) -> Played {
     let mut setup = Setup::new(3).ticks(50, 2, 10);
     let limits = &mut setup.plan.transactions.get_or_insert_default().limits;

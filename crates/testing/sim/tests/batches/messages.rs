@@ -1,4 +1,4 @@
-//! The order in which subscribers get the messages of different shards (rules E9 to E12), judged by what clients see.
+//! Scripted black-box tests of the order in which subscribers get messages from different shards (rules E9 to E12).
 
 use std::collections::BTreeSet;
 
@@ -111,7 +111,7 @@ fn numbers(stage: &Stage, node: usize, wanted: &str) -> Vec<Vec<u64>> {
         .collect()
 }
 
-/// Demands that a subscriber was never disconnected, and has got the numbers from 1 to `last` in order.
+/// Asserts that a subscriber was never disconnected, and received the numbers from 1 to `last` in order.
 fn expect_all(stage: &mut Stage, node: usize, channel: &str, last: u64) -> Played {
     stage.pass(200)?;
     let got = numbers(stage, node, channel);
@@ -212,7 +212,7 @@ impl Publishers {
         self.clients[nth].open = Some((connection, lines.len(), stage.world.now_us()));
     }
 
-    /// Demands that no connection of a node's subscriber has seen a step backwards. Returns how many numbers they have got.
+    /// Checks that the numbers increase on each connection of a node's subscriber. Returns how many were received.
     fn judge(&self, stage: &Stage, node: usize) -> Result<usize, Violation> {
         let mut chains = numbers(stage, node, "chain");
         for got in &mut chains {

@@ -1,5 +1,5 @@
-//! Races of transactions over shards that random runs seldom meet (rules C). A scene holds back one message or another, and
-//! accepts every outcome that one Redis could have given.
+//! Scripted tests of races in cross-shard transactions that random runs rarely hit (rules C). Each test (a *scene*)
+//! holds back certain messages, and accepts every outcome that a single Redis could have given.
 
 type Played = Result<(), quorate_sim::Violation>;
 
@@ -33,7 +33,7 @@ mod progress;
 mod quiet;
 mod stage;
 
-/// Plays one scene after the other as the seed grows.
+/// The entry point for mutation testing. Consecutive seeds cycle through all scenes.
 #[allow(dead_code, reason = "the search for mutants calls it")]
 pub(crate) fn run(seed: u64) -> Played {
     let scenes = [

@@ -1,4 +1,5 @@
-//! What Redis's clients see of a bug that panics in their request (O4), and what follows a missed element.
+//! Scripted tests of what Redis clients see when a bug panics in their request (O4), or when an element's row is not
+//! found.
 
 use quorate_sim::script::BatchStep::LockSlots;
 

@@ -1,4 +1,5 @@
-//! Transactions get through, whatever happens to others.
+//! Scripted liveness tests: cross-shard transactions complete despite contention and the failures of other transactions
+//! and nodes.
 
 use quorate_sim::script::BatchStep::{Decide, Finish, LockSlots, Prepare, Release};
 use quorate_sim::script::Passing;
@@ -16,7 +17,8 @@ scenes! {
     a_node_fails_at_each_step
 }
 
-/// Neither does the controller's. Those who need the shard keep coming, and want the same key as the others.
+/// The controller's shard has no majority either. Transactions that need the failed shard keep arriving, and contend
+/// for the same key as the others.
 fn a_shard_without_a_majority_stops_only_those_who_need_it(seed: u64) -> Played {
     let mut stage = Stage::new(seed)?;
     let majority = stage.detain(|passing| is_raft_of(passing, SHARD_B) || is_raft_of(passing, 0));
@@ -72,8 +74,8 @@ fn a_script_that_loops_leaves_nothing(seed: u64) -> Played {
     stage.end()
 }
 
-/// The coordinator gave its transactions back only after the tick had ended what was late. So they were sent to the next
-/// one, and could run after their deadline.
+/// Regression test: the coordinator returned its transactions only after the tick had timed out overdue requests. They
+/// were sent to the next coordinator, and could run after their deadline.
 fn a_deadline_passes_while_the_coordinator_is_paused(seed: u64) -> Played {
     let mut setup = Setup::new(3);
     setup

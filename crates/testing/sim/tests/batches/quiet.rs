@@ -1,8 +1,8 @@
-//! On a quiet cluster no command waits for a timer.
+//! Tests that no command waits for a timer on an idle cluster.
 //!
-//! Work that a node forgets to announce is found by its next tick. Under load any other message hides that, and no reply is
-//! wrong, so only an idle cluster shows it: as a command that takes tens of milliseconds. Here ticks stop while a command is
-//! under way, and such a command never ends.
+//! If a node forgets to signal pending work, its next tick finds it. No reply is wrong, and under load other messages
+//! hide the delay, so it only shows on an idle cluster, as a latency of tens of milliseconds. These tests stop the
+//! ticks while a command runs, so that such a command never ends.
 
 use quorate_proto::{Answer, Topic, TopicKind};
 use quorate_sim::script::Connection;
@@ -210,7 +210,8 @@ fn no_change_of_users_or_subscriptions_waits_for_a_tick(seed: u64) -> Played {
     Ok(())
 }
 
-/// The reactor answers these, and the simulator has none. The scene above and the test `quiet` of real nodes have them.
+/// Commands that the server's reactor answers, which the simulator does not have. The test above and the test `quiet`
+/// on real nodes cover them.
 #[cfg(test)]
 const OF_THE_SERVER: &str = "acl client config info latency monitor psubscribe pubsub punsubscribe quorate slowlog \
                              ssubscribe subscribe sunsubscribe unsubscribe";

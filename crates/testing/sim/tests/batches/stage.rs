@@ -1,4 +1,5 @@
-//! A cluster in which the coordinator and the shards of the keys `a` and `b` are led by different nodes.
+//! The fixture of these tests: a cluster in which the coordinator and the shards of the keys `a` and `b` are led by
+//! different nodes, and helpers to hold back messages.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -12,7 +13,7 @@ use super::Played;
 
 /// Leads the shard of `a`, and that of `c`.
 pub(super) const A: usize = 0;
-/// Leads the shard of `b`. The key `f` lies in a lower slot of it.
+/// Leads the shard of `b`. The key `f` is in a lower slot of that shard.
 pub(super) const B: usize = 1;
 pub(super) const COORDINATOR: usize = 2;
 pub(super) const SHARD_A: u64 = 3;

@@ -1,4 +1,4 @@
-//! Rows X: what broke in other systems.
+//! Scenarios X of docs/internals/scenarios.md, which reproduce bugs of other systems.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -52,9 +52,9 @@ fn others(world: &World, not: &[usize]) -> Vec<usize> {
         .collect()
 }
 
-/// A voter's disk is wiped, and it restarts under its old id (P7), just when its forgotten acknowledgement would be missed:
-/// with those that lag behind it would be a majority. Nobody talks to it and it stops; the others go on with what was
-/// acknowledged, and so does it once its own disk is back.
+/// A voter's disk is wiped and it restarts under its old id (P7), just when it would form a majority with the replicas
+/// that lag. No peer accepts it, and it stops. The others keep the acknowledged writes, and so does the voter once its
+/// own disk is back.
 #[test]
 fn x_04_a_voter_restarts_with_a_wiped_disk() {
     row("x_04_a_voter_restarts_with_a_wiped_disk", BUG_SEEDS, |seed| {
@@ -64,7 +64,7 @@ fn x_04_a_voter_restarts_with_a_wiped_disk() {
         world.await_leader(1)?;
         let client = world.client("a");
         assert!(world.ask(client, Call::put("k", "early"))?.is_done());
-        // All have met.
+        // Let all nodes record each other's incarnations.
         world.run_for(SECOND)?;
         let nodes = nodes as usize;
         let first = chance.below(nodes as u64) as usize;
@@ -202,8 +202,8 @@ fn x_09_power_loss_on_a_minority() {
     });
 }
 
-/// The leader's clock runs slow and the others' fast, as far apart as the bound allows, when it is cut off: they
-/// elect, as early as they may, while it still believes in its lease.
+/// The leader's clock runs slow and the others' fast, as far apart as the drift bound allows. When it is partitioned,
+/// they elect as early as they may while it still relies on its lease.
 #[test]
 fn x_11_lease_and_drifting_clocks() {
     row("x_11_lease_and_drifting_clocks", BUG_SEEDS, |seed| {
@@ -243,7 +243,7 @@ fn x_11_lease_and_drifting_clocks() {
     });
 }
 
-/// The leader stands still with reads at its door; when it goes on, others have long elected and written.
+/// The leader is paused with reads pending. When it resumes, the others have long since elected a leader and written.
 #[test]
 fn x_11_lease_and_a_pause() {
     row("x_11_lease_and_a_pause", BUG_SEEDS, |seed| {
@@ -318,8 +318,8 @@ fn x_18_a_restart_inside_a_lease() {
     });
 }
 
-/// The election timeout without votes passes while the stores are opened. In their second life that takes them all the time
-/// since the crash.
+/// The election timeout in which a restarted store must not vote may pass while the store is being opened. In the
+/// simulator, every second start counts all the time since the crash as opening time.
 #[test]
 fn x_18_a_slow_start_is_not_followed_by_an_election_timeout() {
     row(

@@ -1,4 +1,4 @@
-//! The controller: ids, what a cluster begins with, and what its leader hears.
+//! Scenarios for the controller: id and timestamp allocation, the shard map, and lookups, all across leader changes.
 
 use quorate_proto::{
     ControlQuery, ForwardBody, Query, ShardLookup, StoreState, decode_shards, decode_store_rows,
@@ -9,8 +9,7 @@ use quorate_storage::{ShardId, StoreId};
 
 use super::support::{BUG_SEEDS, Chance, close, row};
 
-/// The first part of what ids must hold: while they are given out, whoever leads the controller's shard
-/// dies, again and again.
+/// Ids stay unique while the controller's leader dies again and again.
 fn ids_while_leaders_die(seed: u64) -> Result<(), Violation> {
     let mut world = Setup::new(3).seed(seed).start();
     world.await_leader(0)?;
@@ -105,7 +104,8 @@ fn b_10_timestamps_rise_over_restarts_and_leaders() {
     );
 }
 
-/// A leader is deposed, and what it said of its shard before comes late, behind what the next leader says: it is refused.
+/// A shard's leader is deposed, and its earlier heartbeat reaches the controller after its successor's. The stale
+/// heartbeat is refused.
 #[test]
 fn hb_12_what_a_deposed_leader_said_comes_late() {
     row("hb_12_what_a_deposed_leader_said_comes_late", BUG_SEEDS, |seed| {
@@ -204,7 +204,7 @@ fn b_12_lookups_and_timestamps_follow_the_controllers_leader() {
         let mut terms = Vec::new();
         let mut judged = 0;
         for round in 0..5 {
-            // One that was cut off takes itself for the leader, and has a whole map, until it is told.
+            // A partitioned leader believes that it leads, and has a complete map, until it learns otherwise.
             world.wait_until("one leads", 10 * SECOND, |world| world.leaders(0).len() == 1)?;
             let leader = world.await_leader(0)?;
             terms.push(world.replica(leader, 0).map(|status| status.term));

@@ -1,4 +1,5 @@
-//! Rows S about who leads the controller: changes outlive it, several race, and one that was deposed changes nothing.
+//! Scenarios S of docs/internals/scenarios.md about the controller's leader: changes outlive it, concurrent changes are
+//! serialized, and a deposed leader changes nothing.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -37,10 +38,10 @@ fn s_35_a_change_outlives_the_controllers_leader() {
     });
 }
 
-/// A change that somebody was told of: its config, its group, and whether that joined.
+/// The acknowledged changes: config number, group, and whether the group joined.
 type Told = Rc<RefCell<Vec<(u64, u64, bool)>>>;
 
-/// Somebody who lets a group join and leave, again and again.
+/// Spawns an operator that makes one group join and leave repeatedly.
 fn racer(groups: &mut Groups, nth: u64, mut chance: Chance, told: &Told, stop: &Stop) {
     let mut session = groups.world.open_session();
     let (told, stop) = (told.clone(), stop.clone());
@@ -72,8 +73,8 @@ fn racer(groups: &mut Groups, nth: u64, mut chance: Chance, told: &Told, stop: &
         });
 }
 
-/// Seven race, each with a group of its own. One line of configs results: each is one change of one of them, everybody was
-/// told the number of each of theirs, and they are all.
+/// Seven operators race, each with its own group. The result must be one sequence of configs, in which each config is
+/// exactly one acknowledged change.
 fn race(seed: u64, is_unreliable: bool) -> Result<(), Violation> {
     let mut chance = Chance::new(seed);
     let mut groups = Groups::start(
@@ -134,9 +135,9 @@ fn s_37_one_line_of_configs_results_over_a_network_that_loses() {
     row("s_37_one_line_of_configs", CLUSTER_SEEDS, |seed| race(seed, true));
 }
 
-/// The controller's leader is parted from its followers and hears all other stores: it takes itself for the leader, is
-/// told of a change, and what it ordered before comes late. Its successor's config is the one that counts, and what comes
-/// of the old leader's orders is nothing.
+/// The controller's leader is cut off from its followers but still reaches all other stores. It believes that it leads,
+/// receives a change, and its earlier orders arrive late. Only its successor's config counts, and the old leader's
+/// orders have no effect.
 #[test]
 fn s_38_a_deposed_controller_is_fenced_off() {
     row("s_38_a_deposed_controller_is_fenced_off", CLUSTER_SEEDS, |seed| {
@@ -174,7 +175,7 @@ fn s_38_a_deposed_controller_is_fenced_off() {
                     group: group(0),
                 },
             );
-            // Under a session its node would go on trying for it.
+            // With a session, the node would keep retrying the change.
             wish.session = None;
             let wish = wish.via(old).retry(Retry::Never).attempt_ms(1_000);
             let wish = groups.world.begin(alone, wish);

@@ -1,4 +1,4 @@
-//! An empty database gets a shard of its own while clients use it.
+//! Scripted tests in which an empty database gets a dedicated shard while clients use it.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, CommandError, ForwardBody, Manage, Op, Reply, Run, Unsplittable};
@@ -12,7 +12,7 @@ use super::support::{CLUSTER_SEEDS, Chance, change, close, row};
 
 const PATIENCE_US: u64 = 60 * SECOND;
 const TARGET: Target = Target::Slot(DATABASES_SLOT);
-/// The shard of that slot.
+/// The shard that owns the databases' slot at first.
 const FIRST: u64 = 1;
 
 #[test]
@@ -25,7 +25,7 @@ fn a_database_stays_away_from_a_shard_that_is_recovered_from_before_its_split() 
     row("databases", CLUSTER_SEEDS, is_recovered_from_before_the_split);
 }
 
-/// For the mutants.
+/// The entry point for mutation testing.
 #[allow(dead_code, reason = "the search for mutants calls it")]
 pub(crate) fn run(seed: u64) -> Result<(), Violation> {
     leaves_its_shard(seed)?;
@@ -151,7 +151,7 @@ fn answers_go_along(world: &mut World) -> Result<(), Violation> {
     Ok(())
 }
 
-/// It gets the new shard first, then the split or a snapshot from behind it, and then it leads.
+/// A lagging replica gets the new shard first, then the split or a later snapshot, and then becomes the leader.
 fn a_replica_lags(world: &mut World, chance: &mut Chance) -> Result<(), Violation> {
     let leader = world.await_leader(FIRST)?;
     let mut holders = world.holders(FIRST).into_iter().map(|store| store.0 as usize - 1);

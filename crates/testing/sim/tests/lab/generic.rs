@@ -1,5 +1,5 @@
-//! The labs' generic run on a replicated key-value store: clients that append and read, in three rounds of five
-//! seconds, while the network and the servers fail.
+//! The parameterized test behind most scenarios K: clients append and read for three rounds of five seconds, while the
+//! network and the servers fail.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -11,7 +11,7 @@ use super::support::{Chance, close, partitions};
 
 /// An election timeout and more, by the settings of [`Setup`].
 const TIMEOUT_US: u64 = SECOND;
-/// What a client thinks between two operations.
+/// A client's think time between two operations.
 const THINK_US: u64 = 20 * MILLISECOND;
 /// What a node may take for one attempt. A client whose request or answer is lost waits that long, and a little more.
 const ATTEMPT_MS: u32 = 300;
@@ -20,7 +20,7 @@ const KEYS_PER_CLIENT: u64 = 4;
 /// How long the clients may take to end after the faults: a call gives up after ten seconds.
 const END_US: u64 = 60 * SECOND;
 
-/// What is left to a row.
+/// The parameters of a scenario.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Generic {
     pub(crate) clients: u64,
@@ -29,7 +29,7 @@ pub(crate) struct Generic {
     pub(crate) unreliable: bool,
     pub(crate) crash: bool,
     pub(crate) partition: bool,
-    /// Keys are shared; judged by the checker alone.
+    /// Whether clients share their keys. Only the linearizability checker then checks them.
     pub(crate) random: bool,
     /// The labs' m: log GC beyond so many bytes. None is m = -1.
     pub(crate) log_bytes: Option<u64>,
@@ -80,7 +80,7 @@ enum Doing {
     Reading,
 }
 
-/// Asked again until it is answered, and run once.
+/// Makes a call exactly-once: it is retried under a session until it is answered.
 fn once(call: Call, session: &mut Opened) -> Call {
     let call = call.session(session.next_write()).retry(Retry::Always);
     call.attempt_ms(ATTEMPT_MS).within_ms(END_US / 1000 / 2)
@@ -173,7 +173,7 @@ fn shared_keys(
 }
 
 impl Generic {
-    /// Runs it.
+    /// Runs the scenario with one seed.
     pub(crate) fn run(self, seed: u64) -> Result<(), Violation> {
         let mut chance = Chance::new(seed);
         let mut setup = Setup::new(self.servers).seed(seed);

@@ -1,4 +1,4 @@
-//! Rows S about bytes: what moved is given back, and logs stay small.
+//! Scenarios S of docs/internals/scenarios.md about space: moved data is deleted, and logs stay small.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ const HARD_STATE_BYTES: u64 = 24;
 /// How long the last log GC and the last removal of what moved may take.
 const SETTLE_US: u64 = 3 * SECOND;
 
-/// What a store holds of shards: everything in its engine; and the entries that its logs keep, with hard states.
+/// The bytes in a store's engine, and the bytes of its logs including hard states.
 fn kept(world: &World, node: usize) -> Result<(u64, u64), Violation> {
     let logs = (1..=u64::from(SHARDS)).filter_map(|shard| world.log_kept(node, shard));
     let logs: u64 = logs.map(|(bytes, _)| bytes + HARD_STATE_BYTES).sum();

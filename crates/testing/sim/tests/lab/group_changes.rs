@@ -1,4 +1,5 @@
-//! Rows S in which nothing fails: groups join and leave, the shards follow, and whoever does not hold one refuses it.
+//! Scenarios S of docs/internals/scenarios.md without crashes: groups join and leave, the shards follow, and a store
+//! refuses the shards that it does not hold.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -169,7 +170,7 @@ fn s_22_a_group_that_joins_gets_its_share_and_the_old_one_gives_it_up() {
                 assert_eq!(ended.bytes(), Some(&b"v"[..]), "and forwards");
             }
         }
-        // Told again, it changes nothing but is an error.
+        // Repeating the join changes nothing, and returns an error.
         let again = BTreeMap::from([(group(1), BTreeSet::from([StoreId(7)]))]);
         let again = ControlCommand::Place(PlacementCommand::Join(again));
         let call = Call::new(b"", ForwardBody::Write(Op::Control(Box::new(again)))).to_shard(0);
@@ -180,8 +181,8 @@ fn s_22_a_group_that_joins_gets_its_share_and_the_old_one_gives_it_up() {
     });
 }
 
-/// Seed 1501051 of everything: each of two groups left while the other's leaving was under way. Each was judged by what was
-/// applied, and was not the last one; together they were, and no shard had a group.
+/// Regression test (seed 1501051 of `everything`): two groups left concurrently. Each request was validated against the
+/// applied state, in which it was not the last group, and afterwards no shard had a group.
 #[test]
 fn two_groups_that_leave_at_the_same_time_do_not_both_go() {
     row(
@@ -269,7 +270,7 @@ fn s_29_shards_that_stay_are_not_disturbed() {
         groups.join(&[1])?;
         groups.await_carried()?;
         let before = groups.intended()?;
-        // Those that stay where they are while the third group joins and leaves.
+        // Find the shards that stay where they are while the third group joins and leaves.
         groups.join(&[2])?;
         groups.await_carried()?;
         let during = groups.intended()?;

@@ -1,4 +1,4 @@
-//! Rows S with clients that work on every shard while groups come and go, and with them their shards.
+//! Scenarios S of docs/internals/scenarios.md in which clients work on every shard while groups join and leave.
 
 use quorate_sim::script::MILLISECOND;
 use quorate_sim::{SECOND, Violation};

@@ -1,14 +1,14 @@
-//! Rows S in which stores and whole groups are away, and everybody else goes on.
+//! Scenarios S of docs/internals/scenarios.md in which stores and whole groups are down, while the others keep serving.
 
 use quorate_sim::{Call, SECOND};
 
 use super::groups::{Book, Groups, Stop, all_shards, appenders, key_of, nodes_of};
 use super::support::{CLUSTER_SEEDS, close, row};
 
-/// What the labs call at once.
+/// The time limit for a request that the labs expect to succeed at once.
 const AT_ONCE_MS: u64 = 2_000;
-/// The same over a network that loses one message in ten: a client whose request or answer is lost asks again after 700 ms,
-/// and what nodes send each other is lost as well.
+/// The limit over a network that loses one message in ten. A client retries after 700 ms, and messages between nodes
+/// are lost as well.
 const SOON_MS: u64 = 15_000;
 
 #[test]

@@ -1,7 +1,8 @@
-//! What the rows S share: a cluster of groups that join and leave, and clients that know what each key is to hold.
+//! The fixture of the scenarios S: a cluster of groups that join and leave, and clients that know what each key must
+//! hold.
 //!
-//! Stores 1 to 3 hold the controller and are in no group once a row has begun; stores 4 to 6 are group 0 of the rows, 7
-//! to 9 group 1, and so on. Nobody moves a shard by hand: the config says where it is to be, the schedulers do the rest.
+//! Stores 1 to 3 hold the controller and are in no group once a scenario has begun. Stores 4 to 6 are group 0, stores 7
+//! to 9 group 1, and so on. No shard is moved by hand: the schedulers follow the config.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,7 +52,7 @@ pub(crate) fn command(world: &mut World, command: PlacementCommand) -> Call {
     call.session(session).retry(Retry::Always).within_ms(60_000)
 }
 
-/// A cluster of so many groups, of which group 0 has all shards at first.
+/// A cluster of several groups, of which group 0 has all shards at first.
 pub(crate) struct Groups {
     pub(crate) world: World,
     pub(crate) operator: ClientId,
@@ -133,7 +134,7 @@ impl Groups {
         self.await_carried_of(&all)
     }
 
-    /// The same of some of the shards.
+    /// Like `await_carried`, for some of the shards.
     pub(crate) fn await_carried_of(&mut self, shards: &[u16]) -> Result<u64, Violation> {
         let mut intended = self.intended()?;
         intended.retain(|shard, _| shards.contains(&(*shard as u16)));
@@ -222,7 +223,7 @@ fn is_held_by(world: &World, shard: u64, nth: u64) -> bool {
         })
 }
 
-/// A key on a shard: the part in braces decides.
+/// A key on a given shard, chosen by its hash tag.
 pub(crate) fn key_of(shard: u16, name: impl std::fmt::Display) -> String {
     let bound = |shard: u16| u32::from(shard) * u32::from(quorate_store::SLOTS) / u32::from(SHARDS);
     let slots = bound(shard - 1)..bound(shard);

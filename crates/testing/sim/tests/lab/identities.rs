@@ -1,4 +1,4 @@
-//! Rows about ids that stand for one thing for ever: replicas (M3, M4) and the cluster itself.
+//! Scenarios about ids that are never reused: those of replicas (M3, M4) and of the cluster itself.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -50,7 +50,7 @@ fn remove_absent(world: &mut World, via: usize, gone: usize, come: &[usize]) -> 
     Ok(())
 }
 
-/// What the removed replica says, and what was said to it, arrives once more when it is long gone.
+/// Duplicates the Raft messages from and to the removed replica, so that they arrive again long after it is gone.
 fn repeat_late(world: &mut World, gone: usize) {
     world.filter(move |passing| {
         let is_raft = matches!(passing.message, PeerMessage::Raft(_));
@@ -78,7 +78,7 @@ fn forge_raft(world: &mut World, (from, sender): (usize, ReplicaId), to: usize, 
     world.forge(from, to, PeerMessage::Raft(envelope));
 }
 
-/// What the controller's leader was last told of shard 1, from now on.
+/// Captures the latest heartbeat about shard 1 that is sent to the controller's leader.
 fn overhear(world: &mut World, listens: usize) -> Rc<RefCell<Option<Heartbeat>>> {
     let heard: Rc<RefCell<Option<Heartbeat>>> = Rc::default();
     let keep = heard.clone();
@@ -94,8 +94,8 @@ fn overhear(world: &mut World, listens: usize) -> Rc<RefCell<Option<Heartbeat>>>
     heard
 }
 
-/// The controller's leader is told of a new member of shard 1 under a used id, in the words in which it was told of the
-/// shard last: it refuses, and keeps what it knew.
+/// Forges a heartbeat that adds a member with a used id to shard 1. The controller's leader must refuse it and keep its
+/// map.
 fn forge_heartbeat(
     world: &mut World,
     listens: usize,
@@ -113,7 +113,7 @@ fn forge_heartbeat(
             .map(|counters| counters.shard_heartbeats_refused)
     };
     let (known_before, refused_before) = (known(world), refused(world));
-    // Of no process that was heard, so that it overtakes none.
+    // Use a new process number, so that the heartbeat supersedes no real one.
     beat.store.process += 1;
     beat.shards.retain(|told| told.shard == ShardId(1));
     for told in &mut beat.shards {
@@ -133,9 +133,9 @@ fn forge_heartbeat(
     Ok(())
 }
 
-/// A replica that was removed while its store was down comes back with its store; its messages and those to it come again;
-/// others use its id, in a campaign, in a heartbeat to the controller, in a wish. Every store refuses it and says why, so
-/// that it erases itself, no election is held, the data is as it was, and whoever comes next gets an id that nobody had.
+/// A replica that was removed while its store was down returns with its store, and its old messages are duplicated. Its
+/// id is also forged in a campaign, in a heartbeat to the controller and in a split request. Every store refuses it, so
+/// that it erases itself, no election is held, the data is unchanged, and the next replica gets a fresh id.
 #[test]
 fn x_05_a_replica_id_is_used_again_after_its_removal() {
     row(
@@ -242,7 +242,7 @@ fn x_05_a_replica_id_is_used_again_after_its_removal() {
             let beat = heard.borrow().clone().expect("the change was told of");
             forge_heartbeat(&mut world, listens, beat, member)?;
 
-            // The ids of a shard that is there, in a wish.
+            // Request a split with the ids of an existing shard.
             let held: Vec<usize> = world
                 .holders(1)
                 .iter()
@@ -256,7 +256,7 @@ fn x_05_a_replica_id_is_used_again_after_its_removal() {
             };
             assert_eq!(refused(&mut world, via, wish)?, CommandError::WrongIds);
 
-            // The store is welcome, under an id that nobody had.
+            // The store itself may get a replica again, with a fresh id.
             let mut all = held.clone();
             all.push(gone);
             all.sort_unstable();
@@ -271,9 +271,8 @@ fn x_05_a_replica_id_is_used_again_after_its_removal() {
     );
 }
 
-/// A cluster begins once. Nodes lose their power while they begin and begin again; later, whoever wants it to begin with
-/// other contents is refused, through any node, while leaders of the controller die and all nodes do. Ids go on where they
-/// were, and no shard forgets a key.
+/// A cluster is bootstrapped once. Nodes lose power during the bootstrap and retry. Later, a bootstrap with other
+/// contents is refused through any node, even while nodes die. Ids continue where they were, and no shard loses a key.
 #[test]
 fn ps_08_a_cluster_begins_once() {
     row("ps_08_a_cluster_begins_once", BUG_SEEDS, |seed| {

@@ -1,4 +1,5 @@
-//! Ordered key spaces begin once, and their shards split, move and are repaired like any other.
+//! Scripted tests of ordered (TiKV) key spaces: each is created once, and its regions split, move and are repaired like
+//! any other shard.
 
 use bytes::Bytes;
 use quorate_proto::ordered::{
@@ -52,7 +53,8 @@ scenes!(
     timestamps_need_a_quorum_and_can_be_raised
 );
 
-/// Through any node at once, while one of the chosen stores may never be told, and power fails. Later the instruction comes again.
+/// The key space is requested through all nodes at once, while one of the chosen stores may never be told, and power
+/// fails. Later the instruction to create it arrives again.
 fn a_key_space_begins_once(seed: u64) -> Result<(), Violation> {
     let (mut world, mut chance) = (five(seed).start(), Chance::new(seed));
     timestamp(&mut world)?;
@@ -220,7 +222,7 @@ fn a_scan_crosses_a_split_and_a_move(seed: u64) -> Result<(), Violation> {
     close(world)
 }
 
-/// They are split by size, spread by the schedulers, taken off a draining store, and rebuilt after damage.
+/// Regions are split by size, spread by the schedulers, moved off a draining store, and rebuilt after damage.
 fn regions_grow_apart_and_are_repaired(seed: u64) -> Result<(), Violation> {
     let mut setup = five(seed).scheduled();
     setup.plan.store.split_bytes = 200;
@@ -239,7 +241,7 @@ fn regions_grow_apart_and_are_repaired(seed: u64) -> Result<(), Violation> {
     close(world)
 }
 
-/// Only the log knows the replica then. Power fails while it is created again.
+/// After the engine is lost, only the log knows of the replica. Power fails while it is recreated.
 fn a_region_comes_back_after_a_lost_engine(seed: u64) -> Result<(), Violation> {
     let (mut world, mut chance) = (five(seed).start(), Chance::new(seed));
     fill(&mut world)?;

@@ -1,4 +1,4 @@
-//! Rows K: a replicated key-value store with clients that append and read.
+//! Scenarios K of docs/internals/scenarios.md: a replicated key-value store with clients that append and read.
 
 use quorate_sim::{Call, Ended, Retry, SECOND, Setup};
 

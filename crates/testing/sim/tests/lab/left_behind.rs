@@ -1,6 +1,6 @@
-//! A shard gets other members while one of the old ones, which stays, hears nothing of it. Then those who know are lost, and
-//! the one that was left behind thinks of a majority that has erased itself. Or a majority lives after all: then nothing may
-//! be offered.
+//! Unsafe recovery with an outdated survivor. A shard changes its members while one replica that stays hears nothing of
+//! it. Then the replicas that know of the change are lost, and the survivor's configuration names replicas that have
+//! erased themselves. In other seeds a majority survives, and no recovery may be offered.
 
 use std::cell::Cell;
 
@@ -21,16 +21,16 @@ const REPLICAS: u8 = 3;
 /// The engine takes up to so long to make something durable: many ticks, so that power may fail before.
 const DURABLE_US_MAX: u64 = 300 * MILLISECOND;
 
-/// Over all seeds. Without any of these the row would show nothing.
+/// Coverage counters over all seeds. The scenario only proves something if each case occurs.
 #[derive(Default)]
 pub(crate) struct Judged {
     /// The survivor had missed the last members, and the controller's leader had heard of them.
     pub(crate) by_the_map: Cell<u64>,
-    /// It may not have; stores whose replicas were removed remember.
+    /// The controller's leader may not have heard of them, but the stores whose replicas were removed remember.
     pub(crate) by_the_removed: Cell<u64>,
     /// The change was under way, and the majority lost.
     pub(crate) amid_a_change: Cell<u64>,
-    /// Power failed before the new membership of the one that went on was durable.
+    /// Power failed before the survivor's new membership was durable.
     pub(crate) undone: Cell<u64>,
     /// A majority lived.
     pub(crate) spared: Cell<u64>,
@@ -55,12 +55,12 @@ fn holders(world: &World, shard: u64) -> Vec<usize> {
     world.holders(shard).into_iter().map(node_of).collect()
 }
 
-/// One of them, which is taken out.
+/// Removes and returns a random node.
 fn take(chance: &mut Chance, nodes: &mut Vec<usize>) -> usize {
     nodes.swap_remove(chance.below(nodes.len() as u64) as usize)
 }
 
-/// Asks for other members until the shard has taken it down.
+/// Retries a membership change until the shard has accepted it.
 fn change(world: &mut World, via: usize, add: &[usize], remove: &[usize]) -> Result<(), Violation> {
     let stores = |nodes: &[usize]| nodes.iter().map(|node| StoreId(*node as u64 + 1)).collect();
     let (add, remove) = (stores(add), stores(remove));
@@ -72,7 +72,7 @@ fn change(world: &mut World, via: usize, add: &[usize], remove: &[usize]) -> Res
         let id = world.wish(via, 1, wish);
         world.wait_until("a wish is answered", 5 * SECOND, |world| world.told(id).is_some())?;
         match world.told(id) {
-            // An earlier attempt may have been taken down without an answer.
+            // An earlier attempt may have been accepted without an answer.
             Some(ClientOutcome::Done(
                 Answer::Ok | Answer::Error(CommandError::AlreadyMember | CommandError::NotAMember),
             )) => return Ok(()),
@@ -82,7 +82,7 @@ fn change(world: &mut World, via: usize, add: &[usize], remove: &[usize]) -> Res
     panic!("the wish was never taken down")
 }
 
-/// The controller's leader and its term: what it hears is not known in another one.
+/// The controller's leader and its term. What it hears in one term is unknown in the next.
 fn leadership(world: &World) -> Option<(usize, Term)> {
     world.leaders(0).into_iter().max_by_key(|(_, term)| *term)
 }
@@ -93,7 +93,7 @@ fn offered(world: &World, lost: &[usize]) -> Option<LossRow> {
     losses.into_iter().find(|loss| loss.shard.0 == 1)
 }
 
-/// Has the shard go on as it was offered, while power may fail.
+/// Carries out the offered recovery, possibly with a power loss.
 fn recover(
     world: &mut World,
     chance: &mut Chance,
@@ -125,7 +125,7 @@ fn recover(
     Ok(())
 }
 
-/// One seed.
+/// Runs the scenario with one seed.
 pub(crate) fn run(seed: u64, judged: &Judged) -> Result<(), Violation> {
     let mut chance = Chance::new(seed);
     let chance = &mut chance;
@@ -246,7 +246,7 @@ pub(crate) fn run(seed: u64, judged: &Judged) -> Result<(), Violation> {
     let conf_ver = standing().map(|status| status.conf_ver).max();
     assert_eq!(loss.conf_ver, conf_ver, "what the survivors know of the members");
     if is_complete {
-        // It is said that the survivor has missed something.
+        // The report must say that the survivor has missed a change.
         let is_known = is_heard && leadership(&world) == heard_by;
         assert_eq!(survivors, [behind], "the others were erased or are lost");
         assert!(

@@ -1,6 +1,6 @@
-//! A cluster loses stores for ever, in the middle of a history in which replicas lag behind, and the operator has it go on
-//! with what is left. What is reported is checked against what is so; afterwards all shards serve, replication has grown
-//! again, and who comes back is refused.
+//! Randomized unsafe recovery. A cluster permanently loses stores while replicas lag, and the operator makes it
+//! continue with what is left. The loss report is compared with the truth. Afterwards all shards must serve and be
+//! fully replicated again, and lost stores that return must be refused.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -32,14 +32,14 @@ pub(crate) const TWO_OF_FIVE: Shape = Shape {
     lost: 2,
 };
 
-/// Two survive, so that one is chosen.
+/// Two replicas survive, so that one must be chosen.
 pub(crate) const THREE_OF_EIGHT: Shape = Shape {
     nodes: 8,
     replicas: 5,
     lost: 3,
 };
 
-/// Over all seeds. Without any of these the row would show nothing.
+/// Coverage counters over all seeds. The scenario only proves something if each case occurs.
 #[derive(Default)]
 pub(crate) struct Seen {
     /// Acknowledged writes that were lost.
@@ -48,9 +48,9 @@ pub(crate) struct Seen {
     pub(crate) kept_unsure: Cell<u64>,
     /// Shards with survivors whose logs differ.
     pub(crate) choices: Cell<u64>,
-    /// Shards whose newest members nobody who lives has applied.
+    /// Shards whose newest configuration no survivor has applied.
     pub(crate) outdated: Cell<u64>,
-    /// Seeds that were not judged.
+    /// Seeds that were skipped.
     pub(crate) skipped: Cell<u64>,
 }
 
@@ -159,7 +159,7 @@ fn random_history(world: &mut World, chance: &mut Chance, writes: &mut Writes) -
     Ok(())
 }
 
-/// Those who survive hear of the last writes late, or not, or not even of the last elections.
+/// Makes the survivors miss the last writes, or even the last elections.
 fn lag_behind(
     world: &mut World,
     chance: &mut Chance,
@@ -213,8 +213,8 @@ pub(crate) fn report(world: &mut World, lost: &[usize]) -> Result<Vec<LossRow>, 
     Ok(world.losses(lost).and_then(Result::ok).unwrap_or_default())
 }
 
-/// As [`report`], while something goes on that must change nothing: two who live do not hear each other, so that a shard may
-/// have no leader though its majority lives; or one who lives has just started, and not told yet what it holds.
+/// Like [`report`], during a disturbance that must not change the report: two survivors are partitioned, so that a
+/// shard may have a majority but no leader, or a survivor has just restarted and not yet reported its replicas.
 fn report_in_trouble(
     world: &mut World,
     chance: &mut Chance,
@@ -236,7 +236,7 @@ fn report_in_trouble(
         (1, Some(_)) => {
             let node = pick(chance);
             crash(world, chance, node);
-            // Until its word of before does not count any more.
+            // Wait until its earlier report has expired.
             world.run_for(chance.range(6, 9) * SECOND)?;
             world.start_node(node);
         }
@@ -290,8 +290,8 @@ impl Promised {
     }
 }
 
-/// The report is exact: of the shards that lost their majority, and of no others, it says what is certain, and the survivor
-/// goes on that holds all of that and most beyond.
+/// Checks that the report names exactly the shards that lost their majority, that what it calls certain is true, and
+/// that it picks the survivor with the most complete log.
 fn check_report(
     world: &mut World,
     losses: &[LossRow],
@@ -350,7 +350,7 @@ fn check_report(
     promised
 }
 
-/// Nobody else is named for a shard while who was named first may live.
+/// Checks that no other survivor is offered for a shard while the first one may still be alive.
 fn check_offers(world: &World, lost: &[usize], recoveries: &[Recovery]) {
     let Some(Ok(losses)) = world.losses(lost) else {
         return;
@@ -366,7 +366,7 @@ fn check_offers(world: &World, lost: &[usize], recoveries: &[Recovery]) {
     }
 }
 
-/// Asks for it once or twice, and whoever goes on may crash between two steps.
+/// Requests the recovery once or twice. A chosen survivor may crash between two steps.
 fn recover(
     world: &mut World,
     chance: &mut Chance,
@@ -375,8 +375,7 @@ fn recover(
 ) -> Result<(), Violation> {
     let operator = world.client("operator");
     if chance.percent(40) {
-        // What is said to one of those who were chosen, and what it says of itself, is lost, until its word of before does not
-        // count any more. The others' does.
+        // Drop the messages to and from one chosen survivor, until its earlier report has expired.
         let keeper = node_of(recoveries[chance.below(recoveries.len() as u64) as usize].store);
         let late = world.filter(move |passing| match passing.kind() {
             MessageKind::Survivors if passing.from == keeper => Verdict::Drop,
@@ -409,7 +408,7 @@ fn recover(
                 world.run_for(chance.below(SECOND))?;
             }
             crash(world, chance, keeper);
-            // Its word may not count any more when it starts.
+            // Its report may have expired by the time it restarts.
             let away_us = if chance.percent(30) { 6 * SECOND } else { 0 };
             world.run_for(away_us + chance.below(SECOND))?;
             world.start_node(keeper);
@@ -425,7 +424,7 @@ fn recover(
     Ok(())
 }
 
-/// What is there is what was said to be kept, and what is gone was said to be.
+/// Checks that exactly the data that the report promised to keep is still there.
 pub(crate) fn check_kept(
     world: &mut World,
     losses: &[LossRow],
@@ -474,7 +473,7 @@ fn conf_ver(world: &World, shard: u64) -> u64 {
     replicas.map(|status| status.conf_ver).max().unwrap_or(0)
 }
 
-/// One seed.
+/// Runs the scenario with one seed.
 pub(crate) fn run(seed: u64, shape: Shape, seen: &Seen) -> Result<(), Violation> {
     let mut chance = Chance::new(seed);
     let chance = &mut chance;

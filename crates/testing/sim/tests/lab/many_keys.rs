@@ -1,4 +1,4 @@
-//! Row X-17: very many keys in flight while their shards move.
+//! Scenario X-17 of docs/internals/scenarios.md: very many writes are in flight while their shards move.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ const SHARDS: u16 = 4;
 const KEYS: u64 = 2_000;
 /// Writes of one session; they are in flight together, so none acknowledges another.
 const SESSION_WRITES: u64 = 1_000;
-/// What a client waits longer than its call may take: for the attempt that was under way, and for the answer's way.
+/// The time allowed beyond a call's timeout, for the attempt in flight and the answer's delivery.
 const GRACE_US: u64 = SECOND;
 const DEADLINES_MS: [u64; 4] = [300, 1_000, 3_000, 10_000];
 
@@ -50,7 +50,7 @@ fn begin(world: &mut World, chance: &mut Chance, keys: u64) -> Vec<(CallId, u64)
     begun
 }
 
-/// Shards get three other stores, all at once, in an order by chance.
+/// Moves every shard to three other stores, all at once.
 fn move_all(world: &mut World, chance: &mut Chance) {
     for shard in 1..=u64::from(SHARDS) {
         let holders = world.holders(shard);
@@ -66,7 +66,8 @@ fn move_all(world: &mut World, chance: &mut Chance) {
     }
 }
 
-/// Nothing hangs past its deadline, every outcome is one of three, and what it says is true. Prints how many there were.
+/// Checks that no call outlasted its deadline and that every reported outcome is true. Prints the number of each
+/// outcome.
 fn judge(world: &World, begun: &[(CallId, u64)]) -> Result<(), Violation> {
     let mut holder_of = BTreeMap::new();
     for shard in 1..=u64::from(SHARDS) {

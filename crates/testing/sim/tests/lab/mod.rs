@@ -1,4 +1,4 @@
-//! The scenarios of docs/internals/scenarios.md that take a whole cluster, on virtual time. A row is one scenario.
+//! The whole-cluster scenarios of docs/internals/scenarios.md, on virtual time. A *row* is one scenario of that page.
 //!
 //! By default each row runs a seed or two. `QUORATE_SEEDS=full` runs as many as `support` says, a number runs
 //! so many, and `QUORATE_SEED` runs one. A failure names the row, the seed and the command that runs it again.

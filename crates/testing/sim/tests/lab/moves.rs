@@ -1,4 +1,4 @@
-//! Rows T and X about who holds a shard, and the rules M that they rest on.
+//! Scenarios T and X of docs/internals/scenarios.md about membership changes (rules M).
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -25,7 +25,7 @@ fn change(add: &[usize], remove: &[usize]) -> Manage {
     }
 }
 
-/// Sends a wish until the shard has taken it down.
+/// Retries a request for a change until the shard has accepted it.
 fn ask(world: &mut World, via: usize, wish: &Manage) -> Result<(), Violation> {
     for _ in 0..100 {
         let id = world.wish(via, 1, wish.clone());
@@ -89,8 +89,8 @@ fn appender(world: &mut World, stop: &Rc<Cell<bool>>) -> (Rc<Cell<u64>>, Rc<Cell
     (longest, done)
 }
 
-/// Four of five replicas are removed, one after the other, and come back. What is removed holds no data; what comes
-/// gets all of it; a store's second replica has another id.
+/// Four of five replicas are removed one by one, and added again. A removed replica holds no data, an added one gets
+/// all of it, and a store's second replica has a new id.
 #[test]
 fn t_19_basic_conf_change() {
     row("t_19_basic_conf_change", CLUSTER_SEEDS, |seed| {
@@ -196,8 +196,8 @@ fn three_of_four(seed: u64) -> Result<(World, ClientId), Violation> {
     Ok((world, client))
 }
 
-/// M2: the store that is to hold the shard dies before it has caught up, or while the configuration is joint or has
-/// just been left. The shard goes on, and goes back to who held it before.
+/// M2: the target store of a move dies before it has caught up, or during or just after the joint configuration. The
+/// shard stays available and returns to its previous members.
 #[test]
 fn m2_a_move_to_a_store_that_dies_is_turned_round() {
     row(
@@ -214,7 +214,7 @@ fn m2_a_move_to_a_store_that_dies_is_turned_round() {
             world.run_for(20 * SECOND)?;
             assert!(world.told(id).is_some());
             assert!(world.ask(client, Call::put("k", "w"))?.is_done());
-            // It may have been through with it before the store died.
+            // The move may have completed before the store died.
             let held = world.holders(1);
             assert!(
                 held == stores(&[0, 1, 2]) || held == stores(&[0, 1, 3]),
@@ -227,8 +227,8 @@ fn m2_a_move_to_a_store_that_dies_is_turned_round() {
     );
 }
 
-/// A replica that comes and goes, with power loss in each of the steps of its birth, its snapshot and its removal
-/// (P4, P5, M4).
+/// A replica is added and removed, with a power loss in each step of its creation, its snapshot and its removal (P4,
+/// P5, M4).
 #[test]
 fn x_22_power_loss_while_a_replica_comes_and_goes() {
     row(
@@ -244,7 +244,7 @@ fn x_22_power_loss_while_a_replica_comes_and_goes() {
                     (&[3][..], &[][..], &[0, 1, 2, 3][..]),
                     (&[][..], &[3][..], &[0, 1, 2][..]),
                 ] {
-                    // What is left of the replica before is gone: it dies of this wish, after it was taken down.
+                    // Let the previous replica's cleanup finish, so that the crash hits this change.
                     world.run_for(SECOND)?;
                     world.die_in_log(3, step, true);
                     ask(&mut world, 0, &change(add, remove))?;
@@ -291,7 +291,7 @@ fn x_03_a_replica_that_is_removed_at_once() {
     });
 }
 
-/// A replica is cut off, removed meanwhile, and comes back after minutes: it disturbs nobody and is gone.
+/// A replica is partitioned, removed meanwhile, and returns after minutes. It disturbs no other replica, and is erased.
 #[test]
 fn x_06_a_removed_replica_returns() {
     row("x_06_a_removed_replica_returns", BUG_SEEDS, |seed| {

@@ -1,4 +1,5 @@
-//! shards that lost their majority for ever go on with what is left, and the report is exact.
+//! Scenario X-15, unsafe recovery: shards that permanently lost their majority continue with what is left, and the loss
+//! report is exact.
 
 use std::cell::Cell;
 
@@ -52,8 +53,8 @@ fn x_15_of_two_survivors_the_one_that_has_more_goes_on() {
     }
 }
 
-/// Who survives may have missed the last changes of the members. Whether there is a majority is judged by what is known of
-/// them all the same, and it is said what was missed.
+/// The survivor may have missed the last membership changes. The controller must still decide from all that is known
+/// whether a majority is left, and report what the survivor missed.
 #[test]
 fn x_15_a_survivor_has_missed_the_last_members() {
     let judged = Judged::default();
@@ -78,8 +79,8 @@ fn x_15_a_survivor_has_missed_the_last_members() {
     }
 }
 
-/// All replicas of a shard are lost: that is said, and the shard comes back, empty, only by an explicit wish. Sessions of
-/// before are forgotten there, so that nothing runs twice.
+/// All replicas of a shard are lost. That is reported, and the shard only comes back, empty, on explicit request.
+/// Earlier sessions count as expired there, so that no write runs twice.
 #[test]
 fn x_15_a_shard_without_any_replica_begins_anew() {
     row("x_15_a_shard_without_any_replica", BUG_SEEDS, |seed| {

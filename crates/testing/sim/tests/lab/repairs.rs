@@ -1,5 +1,5 @@
-//! A replica is damaged after its shard has split or moved (P3). It must not vote, however often it restarts, and it must be
-//! rebuilt although no scheduler runs.
+//! Scripted tests in which a replica is damaged after its shard has split or moved (P3). The replica must not vote,
+//! however often it restarts, and it must be rebuilt even though no scheduler runs.
 
 use quorate_proto::PeerMessage;
 use quorate_sim::script::{MILLISECOND, MessageKind, Verdict};
@@ -113,7 +113,8 @@ fn two_of_five_are_damaged(seed: u64) -> Result<(), Violation> {
     close(world)
 }
 
-/// The voters answer for a membership that the damaged replica learns of only afterwards. Then nobody is left to ask.
+/// The voters report their terms for a configuration that the damaged replica only learns of afterwards, when no voter
+/// is left to ask.
 fn terms_come_before_members(seed: u64) -> Result<(), Violation> {
     let mut world = Setup::new(4).replicas(3).seed(seed).start();
     fill(&mut world)?;
@@ -150,7 +151,8 @@ fn terms_come_before_members(seed: u64) -> Result<(), Violation> {
     close(world)
 }
 
-/// The replica has started its log over at the shard's first state, and the second loss takes the mark that says so.
+/// The replica has restarted its log from the shard's initial state, and the second loss erases the mark that records
+/// this.
 fn the_engine_is_lost_twice(seed: u64) -> Result<(), Violation> {
     let mut world = Setup::new(3).seed(seed).log_entries(16).start();
     fill(&mut world)?;

@@ -1,4 +1,5 @@
-//! The schedulers inside a group: what is down is replaced, what comes back is welcome, and what is even is let alone.
+//! Scripted tests of the schedulers within one group: a dead store is replaced, a returning store gets its share again,
+//! and a balanced cluster is left alone.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -49,7 +50,7 @@ fn shares(world: &World) -> (Vec<usize>, Vec<usize>) {
     (held.collect(), led)
 }
 
-/// Nobody has two more than another.
+/// Whether no change is in progress, and the stores' counts of replicas and of leaders each differ by at most two.
 fn is_even(world: &World) -> bool {
     let (held, led) = shares(world);
     let spread = |counts: &[usize]| counts.iter().max().zip(counts.iter().min()).map(|(a, b)| a - b);
@@ -171,7 +172,7 @@ fn key_in(world: &World, shard: u64) -> String {
     key.expect("every slot has a key")
 }
 
-/// Both of a store's shards are asked for much: one of them is led by another, and then both stay where they are.
+/// Two shards that one store leads get heavy load. One leadership moves, and then both stay where they are.
 #[test]
 fn two_hot_shards_of_one_store_are_led_by_two() {
     row("two_hot_shards_of_one_store", CLUSTER_SEEDS, |seed| {

@@ -1,6 +1,6 @@
-//! Rows on exactly-once: what is repeated runs once, and the table of what ran stays small.
+//! Scenarios for exactly-once sessions: a retried write runs once, and the session table stays small.
 //!
-//! retry after everything that may happen to a shard but a split; that is in `splits`.
+//! retry after everything that can happen to a shard except a split, which `splits` covers.
 
 use quorate_proto::{Answer, ForwardBody, Op, Session};
 use quorate_sim::script::{CallId, Opened};
@@ -8,7 +8,7 @@ use quorate_sim::{Call, Ended, Retry, SECOND, Setup, Violation, World};
 
 use super::support::{BUG_SEEDS, CLUSTER_SEEDS, Chance, close, row};
 
-/// What a row prints and asserts of a session table.
+/// Prints the totals of every node's session table, and asserts their bounds.
 pub(crate) fn table(world: &World, row: &str, sessions_max: u64, bytes_max: u64) -> Result<(), Violation> {
     for node in 0..world.node_count() {
         let totals = world.session_totals(node, 1)?.expect("it is up");
@@ -63,7 +63,7 @@ fn k_24_mem() {
             }
             if n + 1 == clients / 2 {
                 world.await_equal(1, 5 * SECOND)?;
-                // Two gateways beside the leader have sessions of their own.
+                // The two nodes that forward to the leader have their own sessions.
                 table(
                     &world,
                     "K-24, idle clients",
@@ -172,7 +172,7 @@ fn x_01_a_write_is_repeated_after_snapshots_and_restarts() {
             let value = world.ask(client, Call::get("k"))?;
             let value = String::from_utf8_lossy(value.bytes().expect("it is there")).into_owned();
             assert_eq!(value.matches("first;").count(), 1, "{value}");
-            // The client names what it still wants, and the rest is freed.
+            // The client acknowledges its earlier writes, which frees their answers.
             assert!(
                 world
                     .ask(client, once(Call::append("k", ""), session.write(100, 100)))?

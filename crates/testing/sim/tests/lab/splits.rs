@@ -1,4 +1,4 @@
-//! Rows T and X about splits.
+//! Scenarios T and X of docs/internals/scenarios.md about splits.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, CommandError, Expiry, ForwardBody, Manage, Op, Query, SetCondition, SetExpiry};
@@ -27,7 +27,7 @@ fn data_shards(world: &World) -> Vec<u64> {
         .collect()
 }
 
-/// Sends a wish until the shard has taken it down.
+/// Retries a request for a change until the shard has accepted it.
 fn ask(world: &mut World, via: usize, shard: u64, wish: &Manage) -> Result<(), Violation> {
     for _ in 0..100 {
         world.wait_until("the node is up", 5 * SECOND, |world| world.is_up(via))?;
@@ -36,7 +36,7 @@ fn ask(world: &mut World, via: usize, shard: u64, wish: &Manage) -> Result<(), V
         world.wait_until("a wish is answered", 5 * SECOND, is_over)?;
         match world.told(id) {
             Some(ClientOutcome::Done(Answer::Ok)) => return Ok(()),
-            // A wish of unknown outcome may have come about.
+            // An earlier attempt with an unknown outcome may have succeeded.
             Some(ClientOutcome::Done(Answer::Error(CommandError::SlotNotInside))) => return Ok(()),
             Some(ClientOutcome::Done(Answer::Error(
                 CommandError::ChangeUnderWay
@@ -268,8 +268,8 @@ fn x_03_a_new_shards_replica_is_removed_before_the_split_comes() {
     );
 }
 
-/// A read that waits for a quorum's word since before a split, and gets it when the new shard has moved away from the
-/// leader's store and its data is gone there: it is answered by the new shard.
+/// A read waits for its read index from before a split, and gets it after the new shard has moved off the leader's
+/// store and its data there is gone. The new shard must answer it.
 #[test]
 fn x_12_a_read_from_before_a_split() {
     row("x_12_a_read_from_before_a_split", BUG_SEEDS, |seed| {
@@ -279,7 +279,7 @@ fn x_12_a_read_from_before_a_split() {
         let held: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
         let client = world.client("a");
         assert!(world.ask(client, Call::put("foo", "v"))?.is_done());
-        // Rounds end late; appends keep the leader in office.
+        // Read index rounds are held up, while appends keep the leader in office.
         let late = world.filter(move |passing| {
             let is_left = passing.shard().map(|shard| shard.0) == Some(1);
             if passing.to == leader && is_left && passing.kind() == MessageKind::HeartbeatResponse {

@@ -1,5 +1,5 @@
-//! Rows T: the cluster tests of a multi-shard store, with its timing: ticks of 50 ms, heartbeats every 100 ms,
-//! elections after 500 ms.
+//! Scenarios T of docs/internals/scenarios.md: cluster tests of a multi-shard store. Ticks take 50 ms, heartbeats come
+//! every 100 ms, and the election timeout is 500 ms.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -27,7 +27,7 @@ const GC_BOUND: u64 = 200;
 /// The size of a shard of rows with `split` above which it is split by itself.
 const SPLIT_BYTES: u64 = 800;
 
-/// What is left to a row.
+/// The parameters of a scenario.
 #[derive(Clone, Copy, Default)]
 struct Generic {
     clients: u64,

@@ -1,4 +1,4 @@
-//! Seeds, chance, and what every row checks.
+//! Helpers for the scenarios: the seed loop, randomness, partitions, and the final checks.
 
 use quorate_proto::Manage;
 use quorate_random::SplitMix64;
@@ -31,7 +31,7 @@ pub(crate) fn row(id: &str, full: u64, run: impl Fn(u64) -> Result<(), Violation
     }
 }
 
-/// Chance of a test, from its seed.
+/// A test's random generator.
 pub(crate) struct Chance(SplitMix64);
 
 impl Chance {
@@ -47,7 +47,7 @@ impl Chance {
         self.below(100) < percent
     }
 
-    /// From `from` on, below `end`.
+    /// A random number in `from..end`.
     pub(crate) fn range(&mut self, from: u64, end: u64) -> u64 {
         from + self.below(end - from)
     }
@@ -107,7 +107,8 @@ pub(crate) fn change(
     panic!("shard {shard} does not get its new members")
 }
 
-/// Ends the row: no more faults, the cluster recovers, and what the clients saw is linearizable (H-06).
+/// Ends a scenario: stops all faults, runs the liveness phase, and checks the clients' history for linearizability
+/// (H-06).
 pub(crate) fn close(mut world: World) -> Result<(), Violation> {
     world.heal_and_check().map(|_| ())
 }

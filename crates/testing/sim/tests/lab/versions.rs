@@ -1,6 +1,6 @@
-//! Rows of the labs' key-value server that is one machine: exactly once (K-23), puts that name the version they replace
-//! (K-25), and locks built on those (K-26). A version is the value that was read, so a put that names a version is a
-//! CAS. The rows with more than one server have their leader killed as well.
+//! Scenarios of docs/internals/scenarios.md for a single key-value server: exactly-once writes (K-23), versioned puts
+//! (K-25), and locks built on them (K-26). The version is the value that was read, so a versioned put is a CAS. Each
+//! scenario also runs on three servers, whose leader is killed.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -305,7 +305,7 @@ fn k_26_a_lock_never_has_two_holders() {
     }
 }
 
-/// What a client of K-26 is at.
+/// The state of a client of K-26.
 #[derive(Clone, Copy)]
 enum State {
     Wants,

@@ -1,4 +1,5 @@
-//! Zones: replicas move apart and stay apart, and once no risk is reported, any one zone can die.
+//! Scripted tests of zone-aware placement: replicas spread over zones and stay spread, and once no risk is reported,
+//! any one zone can fail.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,7 @@ use super::support::{CLUSTER_SEEDS, Chance, close, row};
 const SHARDS: u16 = 4;
 const PATIENCE_US: u64 = 120 * SECOND;
 
-/// The search for mutants runs this too.
+/// The entry point for mutation testing.
 pub(crate) fn run(seed: u64) -> Result<(), Violation> {
     grow_and_lose_each_zone(seed)?;
     drain_while_the_neighbor_is_away(seed)
@@ -38,7 +39,8 @@ fn await_no_risk(world: &mut World) -> Result<u64, Violation> {
     })
 }
 
-/// Lets time pass. It looks at the shards themselves, not at what the controller says of them.
+/// Lets time pass while asserting that replicas stay in different zones. It checks the shards themselves, not the
+/// controller's view.
 fn stay_apart(world: &mut World, zones: &[&str], for_us: u64) -> Result<u64, Violation> {
     let end_us = world.now_us() + for_us;
     world.wait_until("time passes", for_us, |world| {

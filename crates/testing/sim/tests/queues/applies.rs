@@ -1,4 +1,4 @@
-//! What happens while a job applies a long entry (rules A).
+//! Scripted tests of what happens while a background job applies a long entry (rules A).
 
 use quorate_sim::script::{Call, Ticket};
 use quorate_sim::{SECOND, Setup, Violation};
@@ -17,7 +17,7 @@ scenes! {
 /// Ten election timeouts.
 const LONG_US: u64 = 2 * SECOND;
 
-/// A short entry that has written something by the time that it turns out long.
+/// A short entry that has already written something when it turns out to be expensive.
 const LONG: [&str; 3] = ["incr {t}first", "sunionstore {t}copy {t}big", "rpush {t}last x"];
 
 fn sadd(key: &str, count: usize) -> String {
@@ -32,7 +32,7 @@ fn begin(setup: Setup, seed: u64) -> Result<Scene, Violation> {
 }
 
 impl Scene {
-    /// Returns when all replicas have begun to apply a transaction, which takes them so long.
+    /// Sends a transaction whose application takes `takes_us`, and returns when all replicas have begun it.
     fn begin_long(&mut self, node: usize, lines: &[&str], takes_us: u64) -> Result<Ticket, Violation> {
         self.world.set_job_us(takes_us);
         let commands = self.commands(lines);
@@ -46,7 +46,7 @@ impl Scene {
         Ok(ticket)
     }
 
-    /// Demands that both ends of the long entry show so many runs.
+    /// Asserts that the first and the last command of the long entry each ran `count` times.
     fn expect_runs(&mut self, node: usize, count: u64) -> Result<(), Violation> {
         let first = if count == 0 {
             "nil".into()
@@ -94,7 +94,7 @@ fn a_long_entry_holds_up_only_the_later_entries_of_its_shard(seed: u64) -> Resul
 fn a_power_loss_leaves_all_of_a_long_entry_or_none(seed: u64) -> Result<(), Violation> {
     let mut scene = begin(Setup::new(3), seed)?;
     for round in 1..=3 {
-        // From another node it would come under a session, which would hide a second run.
+        // Through another node the write would have a session, which would hide a second execution.
         let leader = scene.world.await_leader(1)?;
         let long = scene.begin_long(leader, &LONG, 2 * SOON_US)?;
         // In the middle of the jobs, or when the leader has the rows and they are not durable.
@@ -170,7 +170,7 @@ fn watches_waits_and_caches_that_begin_during_a_long_entry_hear_of_it(seed: u64)
     scene.end()
 }
 
-/// Each takes a generation, whose count the replica keeps in memory too.
+/// Each collection takes a generation from a counter that the replica also keeps in memory.
 fn collections_before_in_and_behind_a_long_entry_stay_apart(seed: u64) -> Result<(), Violation> {
     let mut scene = begin(Setup::new(3), seed)?;
     let leader = scene.nodes[0];

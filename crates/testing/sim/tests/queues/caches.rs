@@ -1,4 +1,4 @@
-//! Clients that track keys (rules E6 and E7).
+//! Scripted tests of invalidation messages for client-side caching (`CLIENT TRACKING`; rules E6 and E7).
 
 use quorate_proto::{PeerMessage, PubSubMessage};
 use quorate_sim::script::Verdict;
@@ -68,7 +68,7 @@ fn expect_dropped(scene: &mut Scene) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Once all is well again, caches are left alone.
+/// Checks that, once the faults have ended, only changed keys are invalidated.
 fn end(mut scene: Scene) -> Result<(), Violation> {
     scene.world.run_for(SECOND)?;
     overwrite(&mut scene)?;
@@ -86,7 +86,7 @@ fn each_change_is_reported_once_and_its_writer_knows_it(seed: u64) -> Result<(),
     });
     for node in scene.nodes {
         let mut write = scene.commands(&["set {t}a 1"]);
-        // The last worker has this connection, and those that track.
+        // The last worker owns this connection, and those of the tracking clients.
         write.connection = 300;
         let ticket = scene.world.send(node, write);
         scene.expect(ticket, SOON_US, "OK")?;
@@ -117,7 +117,8 @@ fn each_change_is_reported_once_and_its_writer_knows_it(seed: u64) -> Result<(),
     scene.end()
 }
 
-/// Otherwise NOLOOP would hide the second write from the client that made the first.
+/// Each write of a batch is reported separately. Otherwise NOLOOP would hide the second write from the client that made
+/// the first.
 fn writes_of_one_batch_are_told_apart(seed: u64) -> Result<(), Violation> {
     let mut scene = begin(seed)?;
     scene.pipeline(scene.nodes[0], ["incr {t}n"; 8]);

@@ -1,4 +1,5 @@
-//! Large keys of an older release get their new forms. At the end of each scene the oracle of structure looks for old ones.
+//! Scripted tests of the conversion of an older release's large keys to their new encodings. At the end of each test,
+//! the `structure` oracle looks for old encodings.
 
 use bytes::Bytes;
 use quorate_proto::{CLUSTER_VERSION_MAX, Feature};
@@ -16,7 +17,7 @@ scenes! {
     chunks_go_with_their_strings
 }
 
-/// A cluster of the version before, with so many long strings.
+/// A cluster of the previous version, with `strings` long strings.
 fn begin(seed: u64, strings: u64) -> Result<Scene, Violation> {
     let mut world = Setup::new(3).seed(seed).start();
     world.set_release(Feature::LargeKeys.since() - 1);
@@ -32,7 +33,7 @@ fn begin(seed: u64, strings: u64) -> Result<Scene, Violation> {
     Ok(scene)
 }
 
-/// Renews all connections, and returns as soon as the leader knows of the switch.
+/// Restarts the followers with the newest release, and returns as soon as the leader knows of the version switch.
 fn upgrade(scene: &mut Scene) -> Result<(), Violation> {
     let (world, [leader, followers @ ..]) = (&mut scene.world, scene.nodes);
     world.set_release(CLUSTER_VERSION_MAX);
@@ -58,7 +59,7 @@ fn await_end(scene: &mut Scene) -> Result<u64, Violation> {
         .wait_until("a conversion ends", 20 * SECOND, |world| world.is_converted())
 }
 
-/// A sorted set that takes many steps.
+/// Adds a sorted set whose conversion takes many steps.
 fn add_board(scene: &mut Scene, key: &str) -> Result<(), Violation> {
     let members = Vec::from_iter((0..3000).map(|nth| format!("{nth} m{nth}"))).join(" ");
     scene.ask(scene.nodes[0], &format!("zadd {key} {members}"), "3000")

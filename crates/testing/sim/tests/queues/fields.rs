@@ -1,4 +1,4 @@
-//! Rules T for the fields of a hash.
+//! Scripted tests of the expiry of hash fields under clock faults, splits and snapshots (rules T).
 
 use quorate_proto::{Topic, TopicKind};
 use quorate_sim::script::MILLISECOND;

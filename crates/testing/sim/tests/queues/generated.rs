@@ -1,4 +1,5 @@
-//! Replicas stay equal under generated scripts, which use chance, time, deadlines and large collections of all types.
+//! Tests that replicas stay equal under generated Lua scripts, which use randomness, time, expiry and large collections
+//! of all types.
 
 use quorate_random::Rng;
 use quorate_sim::script::MILLISECOND;
@@ -7,7 +8,7 @@ use quorate_sim::{SECOND, Setup, Violation};
 use super::scene::Scene;
 
 const BATCH: u64 = 50;
-/// Scripts in the life of one cluster.
+/// The number of scripts that one cluster runs.
 const SCRIPTS: u64 = 1_000;
 
 /// `K` stands for a key that mostly has the right type, `O` for any key, `V` for a value and `N` for a number.

@@ -1,4 +1,4 @@
-//! Rules E.
+//! Scripted tests of pub/sub delivery across leader changes, reconnects and retries (rules E).
 
 use quorate_proto::{Publication, Topic, TopicKind};
 use quorate_sim::script::{MessageKind, Verdict};
@@ -16,7 +16,7 @@ scenes! {
     keys_expire_in_order_after_all_nodes_have_restarted
 }
 
-/// Demands the messages, and the events with their keys, that these nodes have delivered.
+/// Asserts which messages and keyspace events these nodes have delivered.
 fn expect_delivered(scene: &Scene, nodes: &[usize], expected: &[&str]) {
     for node in nodes {
         let publications = scene

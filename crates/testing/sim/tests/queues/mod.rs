@@ -1,7 +1,7 @@
-//! Races of scripts, waits, messages, watches, deadlines, sleep and long entries that random runs seldom meet (rules X, W, E, V, T, Z and A),
-//! and generated scripts.
+//! Scripted tests of races that random runs rarely hit: Lua scripts, blocking commands, pub/sub, WATCH, expiry,
+//! hibernation and long entries (rules X, W, E, V, T, Z and A).
 
-/// A scene takes a seed. An even one plays in database 0, an odd one in database 1.
+/// A *scene* is a scripted test that takes a seed. Even seeds use database 0, odd seeds database 1.
 type Play = fn(u64) -> Result<(), quorate_sim::Violation>;
 
 /// Makes a test of each function, and lists them for the mutants.
@@ -37,7 +37,7 @@ mod subscribers;
 mod waits;
 mod watches;
 
-/// Plays one scene after the other as the seed grows.
+/// The entry point for mutation testing. Consecutive seeds cycle through all scenes.
 #[allow(dead_code, reason = "the search for mutants calls it")]
 pub(crate) fn run(seed: u64) -> Result<(), quorate_sim::Violation> {
     let scenes = [

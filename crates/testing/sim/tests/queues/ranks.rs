@@ -1,4 +1,4 @@
-//! Sorted sets with a tree of several heights, which the small ones of random runs do not get.
+//! Tests of sorted sets whose rank tree has several levels. The sets of random runs are too small for that.
 
 use quorate_sim::{SECOND, Setup, Violation};
 
@@ -41,7 +41,7 @@ fn ranks_outlast_a_snapshot_and_a_split(seed: u64) -> Result<(), Violation> {
     // Leaves that lose most of their members, but not all.
     let thinned = Vec::from_iter((100..160).filter(|number| number % 6 > 0).map(member));
     scene.ask(late, &format!("zrem {{t}}copy {}", thinned.join(" ")), "50")?;
-    // The same by a script, whose patch keeps the cells on both sides of each gap.
+    // Thin out leaves from a script too, whose patch keeps the cells on both sides of each gap.
     let thin = "for rank = 78, 0, -3 do redis.call('zremrangebyrank', '{t}z', rank, rank) end return 0";
     scene.ask(leader, &format!("eval {thin}"), "0")?;
     scene.ask(late, &format!("zrank {{t}}z {}", member(150)), "46")?;

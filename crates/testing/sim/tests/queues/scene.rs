@@ -1,4 +1,4 @@
-//! A cluster with one shard, and connections to it.
+//! The fixture of these tests: a cluster with one shard, and helpers to send commands and check replies.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, PeerMessage, PubSubMessage, Run, Session, Token};
@@ -6,9 +6,9 @@ use quorate_sim::script::{Commands, FilterId, MILLISECOND, Ticket, Verdict};
 use quorate_sim::{SECOND, Setup, Violation, World};
 use quorate_store::{ClientOutcome, kv};
 
-/// Enough for a request under one leader, and less than a promise lasts.
+/// Enough for a request without a leader change, and shorter than the reservation of an element for a blocked client.
 pub(super) const SOON_US: u64 = 100 * MILLISECOND;
-/// Enough for an election, and less than a leader holds a wait.
+/// Enough for an election, and shorter than a leader keeps a blocked request.
 pub(super) const ELECTED_US: u64 = 3 * SECOND;
 
 /// All keys have this hash tag.
@@ -41,7 +41,7 @@ impl Scene {
         Ok(Self::as_it_is(world, (seed % 2) as u8, leader))
     }
 
-    /// Waits for nothing.
+    /// Wraps a world without waiting for a leader or a cluster version.
     pub(super) fn as_it_is(mut world: World, database: u8, leader: usize) -> Self {
         world.set_round_us(MILLISECOND);
         Self {
@@ -160,7 +160,7 @@ impl Scene {
         Ok(reply.tokens().filter_map(text).collect::<Vec<_>>().join(" "))
     }
 
-    /// Demands a reply within this time.
+    /// Asserts that the reply comes within `within_us` and equals `expected`.
     pub(super) fn expect(&mut self, ticket: Ticket, within_us: u64, expected: &str) -> Result<(), Violation> {
         match self.reply(ticket, within_us)? {
             reply if reply == expected => Ok(()),
@@ -171,7 +171,7 @@ impl Scene {
         }
     }
 
-    /// Sends a command, and demands its reply.
+    /// Sends a command, and asserts its reply.
     pub(super) fn ask(&mut self, node: usize, line: &str, expected: &str) -> Result<(), Violation> {
         let ticket = self.send(node, line);
         self.expect(ticket, ELECTED_US, expected)
@@ -188,7 +188,7 @@ impl Scene {
             .map(drop)
     }
 
-    /// Waits until a node confirms what its clients have asked to hear. Returns how long that took.
+    /// Waits until a node confirms its clients' subscriptions and tracking. Returns how long that took.
     pub(super) fn confirm(&mut self, node: usize) -> Result<u64, Violation> {
         let id = self.world.confirm(node);
         self.world
@@ -197,7 +197,7 @@ impl Scene {
             })
     }
 
-    /// Decides on the messages of publish/subscribe from one node to another.
+    /// Adds a filter for the pub/sub messages from one node to another.
     pub(super) fn meddle(&mut self, link: (usize, usize), judge: fn(&PubSubMessage) -> Verdict) -> FilterId {
         self.world.filter(move |passing| match passing.message {
             PeerMessage::PubSub(message) if (passing.from, passing.to) == link => judge(message),

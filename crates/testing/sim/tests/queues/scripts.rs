@@ -1,4 +1,5 @@
-//! Rules X.
+//! Scripted tests of Lua scripts (rules X): their order relative to other writes, retries, limits and leader changes. A
+//! *round* is a batch of scripts that one shard runs in sequence.
 
 use quorate_proto::Feature;
 use quorate_sim::script::{MILLISECOND, MessageKind, Verdict};
@@ -199,7 +200,7 @@ fn a_write_that_waits_too_long_behind_a_round_is_refused(seed: u64) -> Result<()
     scene.end()
 }
 
-/// The writes of a round were once answered when it ended, however late that was.
+/// A write must be refused at its deadline, even if its round is still running.
 fn a_write_whose_round_takes_too_long_is_refused(seed: u64) -> Result<(), Violation> {
     // With one worker, different connections are served in the order in which they send.
     let mut scene = Scene::new(seed | 1)?;
@@ -230,8 +231,8 @@ fn a_write_whose_round_takes_too_long_is_refused(seed: u64) -> Result<(), Violat
     scene.end()
 }
 
-/// A leader that had not heard of the cluster's version got a script from a node that had. Its entry had no wall clock, so it
-/// was applied at the shard's time, which may be ahead of the time that the script has seen.
+/// Regression test: a leader that did not know the cluster's version yet got a script from a node that did. The entry
+/// had no wall clock time, so it was applied at the shard's time, which may be ahead of the time that the script saw.
 fn a_script_tells_its_leader_of_the_version(seed: u64) -> Result<(), Violation> {
     let (leader, other) = (0, 1);
     let mut world = Setup::new(3).seed(seed).start();

@@ -1,4 +1,4 @@
-//! Idle shards sleep, and wake when they must (rules Z).
+//! Scripted tests of hibernation: idle shards stop sending heartbeats, and wake when they must (rules Z).
 
 use quorate_proto::{PeerMessage, Topic, TopicKind};
 use quorate_raft::Role;
@@ -96,7 +96,7 @@ fn x_14_idle_shards_send_nothing_and_wake_for_a_write_or_a_lost_leader(seed: u64
 fn x_23_followers_elect_when_their_leader_restarts_at_once(seed: u64) -> Result<(), Violation> {
     let mut scene = Scene::asleep(drowsy().shards(9), seed)?;
     let leader = scene.nodes[0];
-    // Or its own campaign would wake them.
+    // Drop the old leader's pre-votes, which would wake the followers.
     let mute = scene.world.filter(move |passing| match passing.kind() {
         MessageKind::PreVote if passing.from == leader => Verdict::Drop,
         _ => Verdict::Pass,

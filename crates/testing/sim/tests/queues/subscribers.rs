@@ -1,4 +1,5 @@
-//! When a subscription is confirmed, and when it is ended (rules E4 and E5).
+//! Scripted tests of when a subscription is confirmed, and when it is ended because messages were lost (rules E4 and
+//! E5).
 
 use quorate_proto::{Topic, TopicKind};
 use quorate_sim::script::Verdict;

@@ -1,4 +1,5 @@
-//! Rules W.
+//! Scripted tests of blocking commands (rules W): blocked clients are served once and in order, across leader changes,
+//! splits and retries.
 
 use std::collections::BTreeSet;
 
@@ -29,14 +30,14 @@ scenes! {
     a_pop_that_is_held_too_long_gives_no_error
 }
 
-/// Waits on the two nodes that do not lead, in turn.
+/// Blocks `N` clients, alternating between the two followers.
 fn line<const N: usize>(scene: &mut Scene) -> Result<Vec<Ticket>, Violation> {
     (0..N)
         .map(|at| scene.block(scene.nodes[1 + at % 2], POP))
         .collect()
 }
 
-/// Pushes one element after the other, and each goes to the next of the line.
+/// Pushes one element at a time, and asserts that each goes to the next blocked client.
 fn serve(scene: &mut Scene, line: &[Ticket]) -> Result<(), Violation> {
     for (at, ticket) in line.iter().enumerate() {
         scene.ask(scene.nodes[1], &format!("rpush {{t}}q {at}"), "1")?;
@@ -140,7 +141,7 @@ fn a_client_that_hangs_up_takes_nothing(seed: u64) -> Result<(), Violation> {
     scene.world.hang_up(line[0]);
     scene.world.run_for(SOON_US)?;
     serve(&mut scene, &line[1..2])?;
-    // Nor does one whose node is gone hold up the line.
+    // A blocked client whose node has died does not hold up the queue either.
     let last = scene.block(scene.nodes[0], POP)?;
     scene.world.crash(scene.nodes[1]);
     scene.world.run_for(SOON_US)?;
@@ -252,7 +253,8 @@ fn those_who_are_woken_together_pop_in_order(seed: u64) -> Result<(), Violation>
     scene.end()
 }
 
-/// The first of the line never comes, and its promise lasts longer than the second one's request may take.
+/// The first blocked client never collects its element, and its reservation outlasts the second client's request
+/// timeout.
 fn a_pop_that_is_held_too_long_gives_no_error(seed: u64) -> Result<(), Violation> {
     for node in [0, 2] {
         let mut scene = Scene::new(seed)?;

@@ -1,4 +1,4 @@
-//! Rules V.
+//! Scripted tests of WATCH (rules V): which writes abort a transaction, across pipelines, retries and leader changes.
 
 use bytes::Bytes;
 use quorate_proto::{Content, ForwardBody, Op, Record};
@@ -251,7 +251,7 @@ fn a_transaction_that_is_proposed_again_is_judged_again(seed: u64) -> Result<(),
     let mut scene = with_key(seed)?;
     let [leader, follower, _] = scene.nodes;
     let watched = scene.watch()?;
-    // The leader lets it pass, and nobody gets the entry.
+    // The isolated leader accepts the transaction, and no other node gets the entry.
     scene.world.isolate(leader);
     let mut transaction = scene.guarded(&watched, TRANSACTIONS[0]);
     transaction.timeout_ms = 20_000;
