@@ -84,7 +84,7 @@ counts! {
         log_overtakes: u64,
         /// Messages between nodes of different releases.
         mixed_messages: u64,
-        /// Runs in which a rolling upgrade raised the cluster's version while faults struck.
+        /// Runs in which a rolling upgrade raised the cluster's version during the safety phase.
         upgrades_under_faults: u64,
     }
 }

@@ -125,7 +125,8 @@ impl World {
         self.cluster.nodes[node].disks.slow = (factor, self.now_us() + for_us);
     }
 
-    /// Lets the lookups of keys with this ending panic on all nodes. Unlike any other panic of a request, that fails no check.
+    /// Makes lookups of keys with this suffix panic on all nodes. Unlike other panics in a request, these fail no
+    /// check.
     pub fn panic_at_reads_of(&mut self, ending: Option<&'static [u8]>) {
         for node in &self.cluster.nodes {
             node.disks.engine.panic_at_reads_of(ending);

@@ -226,7 +226,6 @@ impl World {
     }
 
     /// Reads a key directly from a node's engine, bypassing Raft.
-    /// there.
     ///
     /// # Errors
     ///

@@ -79,7 +79,7 @@ impl World {
         Some(dependents.into_keys().map(str::to_owned).collect())
     }
 
-    /// A node proposes the change of the users with this number, which leaves them as they are. [`World::told`] has the outcome.
+    /// Makes a node propose a no-op change of the users with this number. [`World::told`] has the outcome.
     pub fn change_users(&mut self, node: usize, change: u64) -> RequestId {
         let (id, table) = (
             self.operators.shards.next_id(),

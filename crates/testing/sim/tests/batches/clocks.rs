@@ -152,8 +152,8 @@ fn a_key_keeps_its_time_to_live_on_the_way_to_another_shard(seed: u64) -> Played
     Ok(())
 }
 
-/// The script finds out only in its first pass that it needs `b`, which is written before the LockSlots arrives. A long chain of
-/// other keys before that keeps the time from being chosen anew for each pass.
+/// The script only finds out in its first pass that it needs `b`, which is written before the lock request arrives. A
+/// long chain of other keys before that keeps the time from being chosen anew for each pass.
 fn a_script_sees_no_write_from_its_future(seed: u64) -> Played {
     for (wrong, links) in [
         ((B, 0), 0),
