@@ -50,6 +50,7 @@ use crate::pending::allowance::Allowance;
 use crate::pending::deadlines::Deadlines;
 use crate::pending::routed::Ticket;
 use crate::pending::waiters::Waiter;
+use crate::pending::waiting::{Interruption, Timeouts, Waiting};
 use crate::records::versions::{self, ClusterVersion};
 use crate::shared::Shared;
 use crate::time::Times;
@@ -219,29 +220,50 @@ impl Host {
         match waiter {
             Waiter::None => {}
             Waiter::Peer { store, id } => {
-                // An older peer does not know these reasons. A newer one finds out by itself whether there is a
-                // leader, and asks again for a dropped answer.
-                let outcome = match outcome {
-                    Outcome::Unknown(UnknownReason::NoLeader | UnknownReason::NoRoom)
-                        if store != self.id() =>
-                    {
-                        Outcome::Unknown(UnknownReason::Timeout)
-                    }
-                    Outcome::Done(Answer::Error(CommandError::Internal))
-                        if store != self.id() && !self.knows(Feature::InternalErrors) =>
-                    {
-                        match self.knows(Feature::CrossShard) {
-                            true => Outcome::Late { silent: None },
-                            false => Outcome::Busy,
-                        }
-                    }
-                    outcome => outcome,
+                let outcome = if store == self.id() {
+                    outcome
+                } else {
+                    self.for_other_store(outcome)
                 };
                 self.pass(store, PeerMessage::Response(Response { id, outcome }));
             }
             waiter => self
                 .pending_actions
                 .tell_requests(RequestEvent::AttemptEnded(waiter, outcome)),
+        }
+    }
+
+    /// Replaces the outcomes that a store of an older release would not understand.
+    #[inline]
+    fn for_other_store(&self, outcome: Outcome) -> Outcome {
+        match outcome {
+            // A newer store finds out by itself whether there is a leader, and asks again for a dropped answer.
+            Outcome::Unknown(UnknownReason::NoLeader | UnknownReason::NoRoom) => {
+                Outcome::Unknown(UnknownReason::Timeout)
+            }
+            Outcome::Done(Answer::Error(CommandError::Internal)) if !self.knows(Feature::InternalErrors) => {
+                if self.knows(Feature::CrossShard) {
+                    Outcome::Late { silent: None }
+                } else {
+                    Outcome::Busy
+                }
+            }
+            Outcome::Late { .. } if !self.knows(Feature::CrossShard) => Outcome::Busy,
+            outcome => outcome,
+        }
+    }
+
+    /// Ends the wait of a request that cannot go on.
+    pub(crate) fn interrupt(&mut self, request: Waiting, cause: Interruption) {
+        let (waiter, outcome) = request.interrupt(cause);
+        self.answer(waiter, outcome);
+    }
+
+    pub(crate) fn timeouts(&self, times: Times) -> Timeouts {
+        Timeouts {
+            deadlines: self.deadlines,
+            now_us: times.mono_us,
+            tick_us: self.options.tick_us,
         }
     }
 

@@ -56,7 +56,7 @@ fn depends_on_earlier(command: &ControlCommand) -> bool {
 /// hold its lease, but it may have applied entries of its successor, and it lacks the heartbeats that the successor got.
 pub(super) fn serve(context: &mut Context<'_>, query: &Query) -> Served {
     let Some(leadership) = leadership(&context.shard, context.times) else {
-        return Served::Elsewhere;
+        return Served::ELSEWHERE;
     };
     let response = match query {
         Query::Control(query) => Response::Answer(context.machine.query(leadership, query)),

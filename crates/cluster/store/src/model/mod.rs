@@ -42,8 +42,8 @@ mod split_search;
 pub(crate) mod unsplittables;
 mod verdicts;
 
-pub(crate) use context::{Applying, Changes, Context, ShardState, Tick};
-pub(crate) use dispatch::{Model, bound_memory};
+pub(crate) use context::{Applying, Context, ShardState, Tick};
+pub(crate) use dispatch::{Model, Written, bound_memory};
 pub(crate) use following::{reading_as_follower, serve_as_follower, suits_follower};
 pub(crate) use notes::{Lookups, Note};
 pub(crate) use post::Post;
@@ -54,16 +54,17 @@ pub use redis::audience::Audience;
 pub use redis::blocked::{Blocked, BlockedStep, hold_timeout_ms, is_worth_repeating};
 pub(crate) use redis::participant::prepared;
 pub(crate) use redis::pubsub::{Here, Outbox, PubSub};
+pub(crate) use redis::sequencer::Sequencer;
 pub(crate) use redis::summary::Summary;
 pub(crate) use requests::{
-    add_trials, address_of_body, address_of_op, address_of_query, feature_of, fingerprint, frees_space,
-    has_too_long_key, is_never_recorded, is_on_keys, is_step_of_batch, may_be_limited, needs_quorum,
+    add_trials, address_of_body, address_of_op, feature_of, fingerprint, frees_space, has_too_long_key,
+    is_never_recorded, is_on_keys, is_step_of_batch, may_be_limited, moved_address, needs_quorum,
     needs_session, prepare_retry, question_about, slot_of_answer, slot_of_query,
 };
 pub use rounds::{Round, Rounded};
 pub(crate) use rounds::{RoundEnd, RoundOf};
+pub(crate) use rows::{data_ranges, export, feature_of_pair, import_key, split_off};
 pub use rows::{digest, value};
-pub(crate) use rows::{export, feature_of_pair, import_key};
 pub(crate) use services::Services;
 pub(crate) use split_search::SplitSearch;
-pub(crate) use verdicts::{Admission, Encoded, Released, Returned, Served};
+pub(crate) use verdicts::{Admission, Encoded, Released, Served};

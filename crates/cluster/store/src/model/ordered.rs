@@ -60,7 +60,7 @@ pub(super) fn serve(view: &dyn View, of: &Descriptor, read: &PendingRead) -> Res
         _ => Answer::Nil,
     };
     if read.bytes_max.is_some_and(|max| answer.bytes() > max as usize) {
-        return Ok(Served::TooLong(answer.bytes() as u32));
+        return Ok(Served::Done(Outcome::TooLong(answer.bytes() as u32)));
     }
     Ok(Served::Done(Outcome::Done(answer)))
 }

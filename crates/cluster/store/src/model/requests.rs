@@ -9,6 +9,7 @@ use siphasher::sip::SipHasher13;
 
 use super::{ordered, unsplittables};
 use crate::api::Target;
+use crate::records::descriptor::Descriptor;
 
 impl Target {
     /// The target of a call on ordered keys, or of a split at such a key.
@@ -65,6 +66,13 @@ pub(crate) fn address_of_query(query: &Query) -> Option<Address> {
         Query::RawBackup { start, .. } => Some(start.clone()),
         _ => None,
     })
+}
+
+/// The address of a read, if a split has given it to another shard.
+#[inline]
+pub(crate) fn moved_address(shard: &Descriptor, query: &Query) -> Option<Address> {
+    let gone = address_of_query(query).filter(|address| !shard.has(address));
+    gone.or_else(|| shard.gave_away(|| unsplittables::of_query(query)))
 }
 
 /// The slot by which a read is routed, if it has one.

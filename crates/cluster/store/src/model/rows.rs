@@ -1,14 +1,39 @@
 //! A shard's rows as a whole. The first byte of a row tells its model, so these need no replica.
 
 use bytes::Bytes;
-use quorate_model_common::{Exported, Space, Spaces};
+use quorate_model_common::{Exported, Space, Spaces, Txn};
 use quorate_model_redis::{self as kv, Stored};
-use quorate_proto::Feature;
+use quorate_proto::{Feature, Unsplittable};
 use quorate_request::Span;
 use quorate_storage::engine::{EngineError, View};
 
-use super::ordered;
+use super::redis::size_scan::Part;
+use super::{ordered, redis, unsplittables};
 use crate::records::descriptor::Descriptor;
+
+/// The ranges of the engine that count towards a shard's size.
+pub(crate) fn data_ranges(of: &Descriptor) -> Vec<(Vec<u8>, Vec<u8>)> {
+    if of.span.key_space().is_some() {
+        ordered::ranges(of.space, &of.span)
+    } else if of.span.as_unsplittable() == Some(Unsplittable::Coordinator) {
+        Vec::new()
+    } else {
+        Part::ALL.map(|part| part.range(&of.spaces())).into()
+    }
+}
+
+/// Writes the rows that the new shard of a split needs besides the data, which stays where it is.
+pub(crate) fn split_off(
+    txn: &mut Txn<'_>,
+    parent: &Descriptor,
+    child: &Descriptor,
+) -> Result<(), EngineError> {
+    unsplittables::split_off(txn, parent, child)?;
+    match parent.span.key_space() {
+        Some(_) => ordered::split_off(txn, parent, child),
+        None => redis::split_off(txn, parent, child),
+    }
+}
 
 /// Rows behind `after` for a snapshot, without their space: about `bytes_max` of them.
 pub(crate) fn export(

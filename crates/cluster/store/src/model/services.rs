@@ -3,7 +3,7 @@
 use quorate_model_redis::KeyCounts;
 use quorate_model_redis::commands::count_receivers;
 use quorate_proto::ordered::OrderedAnswer;
-use quorate_proto::{Answer, ForwardBody, Op, Query};
+use quorate_proto::{Answer, ForwardBody, Op, Outcome, Query};
 use quorate_storage::engine::{Engine, EngineError};
 use quorate_storage::{ClusterId, Identity};
 
@@ -72,7 +72,7 @@ impl Services {
         bytes_max: Option<u32>,
     ) -> Served {
         if bytes_max.is_some_and(|max| answer.bytes() > max as usize) {
-            return Served::TooLong(answer.bytes() as u32);
+            return Served::Done(Outcome::TooLong(answer.bytes() as u32));
         }
         self.key_counts += counts;
         Served::answer(answer)

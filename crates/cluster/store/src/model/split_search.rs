@@ -26,6 +26,18 @@ pub(crate) enum SplitSearch {
 }
 
 impl SplitSearch {
+    /// Begins the search in a shard of an ordered key space, or in one of slots.
+    pub(crate) fn new(space: Option<KeySpace>) -> Self {
+        match space {
+            None => Self::Slots(Sizes::new()),
+            Some(space) => Self::Keys {
+                space,
+                survey: Survey::default(),
+                slices: 0,
+            },
+        }
+    }
+
     /// Measures the next slice. Returns whether it was the last. `is_awaited` says that an operator waits for the end.
     pub(crate) fn slice(
         &mut self,

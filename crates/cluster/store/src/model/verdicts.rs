@@ -3,11 +3,10 @@
 use bytes::Bytes;
 use quorate_proto::{Answer, CommandError, Op, Outcome};
 use quorate_raft::Index;
-use quorate_storage::engine::EngineError;
 
 use super::reading::Reading;
 use crate::pending::jobs::JobKind;
-use crate::pending::waiters::{NewWrite, PendingRead, QueuedWrite, Waiter};
+use crate::pending::waiters::{PendingRead, QueuedWrite};
 
 /// Whether a leader takes a write.
 pub(crate) enum Admission {
@@ -17,58 +16,44 @@ pub(crate) enum Admission {
     Never(CommandError),
 }
 
-/// What becomes of a read that is confirmed.
+/// The result of serving a read from the applied state.
 pub(crate) enum Served {
+    /// The read has ended here: with its answer, as too long for its client, or because it needs another replica.
     Done(Outcome),
-    /// Its answer would have so many bytes, for which its client has no room.
-    TooLong(u32),
-    /// This replica no longer leads.
-    Elsewhere,
-    /// It is served again once this index is applied. The write, if there is one, is to be proposed now, and gets it.
+    /// The read must be served again once this index is applied. The write, if there is one, is to be proposed now, and
+    /// gets that index.
     After(Index, Option<Box<Op>>),
-    /// It must wait behind the writes that are held back: `Model::hold_read`. So must the write that it needs.
+    /// The read must be served again after the requests that wait in the sequencer. The write that it needs, if there is
+    /// one, must not pass them either.
     Behind(Option<Box<Op>>),
-    /// Its rows are still to be read.
+    /// The rows are still to be read, on the reactor if the budget allows it.
     Reading(Box<Reading>),
-    /// The same, and not on the store's thread.
+    /// The rows must be read by a job of this kind.
     Job(Box<Reading>, JobKind),
-    /// The model answers it in its own time: `Model::adopt_read`.
-    Adopted,
+    /// The read concerns the sequencer's state, so `Sequencer::serve` answers it, possibly much later.
+    ForSequencer,
 }
 
 impl Served {
+    /// This replica cannot answer. The client's node tries the read again at the leader.
+    pub(crate) const ELSEWHERE: Self = Self::Done(Outcome::NotLeader { leader: None });
+
     #[inline]
-    pub(super) fn answer(answer: Answer) -> Self {
+    pub(crate) fn answer(answer: Answer) -> Self {
         Self::Done(Outcome::Done(answer))
     }
 }
 
-/// What a model has held back, when its turn has come.
+/// What the sequencer lets go next.
 pub(crate) enum Released {
     Read(PendingRead),
     Write(QueuedWrite),
-    /// The core is to get it before the next one is released, which depends on whether the core takes it.
+    /// A write that must be proposed before anything else is released, because the rest depends on whether Raft takes it.
     Urgent(QueuedWrite),
-    /// A split has given its address away. It has a session, so it is tried again.
+    /// A script whose keys a split has given to another shard. It has a session, so it is tried again there.
     Moved(QueuedWrite),
-    /// It follows a script that needs the coordinator, and goes back like that one.
-    Left(QueuedWrite),
-    /// The driver is to run a round first: `Model::begin_round`.
+    /// Scripts are next, and the driver is to run them: see `Sequencer::begin_round`.
     Round,
-}
-
-/// A request that a model keeps no longer, and of which nothing was proposed.
-pub(crate) enum Returned {
-    Answered(Waiter, Answer),
-    /// Its command has panicked when it was tried out (O4).
-    Panicked(Waiter, EngineError),
-    /// These two are for another leader, or another shard.
-    Read(PendingRead),
-    Write(NewWrite),
-    /// It would not be proposed before its deadline.
-    LateWrite(NewWrite),
-    /// It cannot wait here for a held slot, and may come again.
-    Unparked(NewWrite),
 }
 
 /// The data of an entry, which a round has made for this time of the shard.
@@ -83,8 +68,6 @@ pub(crate) struct Proposals {
     pub(crate) writes: Vec<QueuedWrite>,
     /// The entry for the last of them, if that is large.
     pub(crate) last: Option<Encoded>,
-    /// The write behind them, if its script needs the coordinator.
-    pub(crate) left: Option<QueuedWrite>,
     /// The wall clock for their entries.
     pub(crate) wall_ms: u64,
     /// How many of them had a script.

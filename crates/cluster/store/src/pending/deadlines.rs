@@ -14,7 +14,7 @@ const MIB_MAX: u64 = 64;
 pub(crate) const LONG_JOB_US: u64 = 2_000_000;
 
 /// Judges the deadlines of requests.
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Deadlines {
     /// Until then, large writes may hold up others.
     held_up_until_us: u64,

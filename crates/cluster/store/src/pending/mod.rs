@@ -4,7 +4,8 @@
 //! | --- | --- |
 //! | `routed` | a request of this node's client, and its place among those of its connection |
 //! | `waiters` | a write or a read at a leader, and who waits for it |
-//! | `deadlines` | when a request is late |
+//! | `waiting` | when a waiting request times out, and what it is told if it cannot go on |
+//! | `deadlines` | how large writes extend the deadlines of other requests |
 //! | `allowance` | how much a turn may read |
 //! | `jobs` | work that another thread does, and its result |
 //! | `search` | what the store reads for itself |
@@ -15,3 +16,4 @@ pub(crate) mod jobs;
 pub(crate) mod routed;
 pub(crate) mod search;
 pub(crate) mod waiters;
+pub(crate) mod waiting;

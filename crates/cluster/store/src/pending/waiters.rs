@@ -12,7 +12,7 @@ use crate::time::Times;
 pub(crate) enum Waiter {
     /// A client of this node.
     Client(Ticket),
-    /// A client of this node whose write has a session: it may be tried again.
+    /// A client of this node whose request may be tried again: a write with a session, or see [`Waiter::retrying`].
     Session(Box<Routed>),
     /// Clients of this node whose SETs share an entry.
     SetBatch(Box<SealedSetBatch>),
@@ -20,6 +20,13 @@ pub(crate) enum Waiter {
     Peer { store: StoreId, id: u64 },
     /// Nobody waits: it is a write of the store itself.
     None,
+}
+
+impl Waiter {
+    /// The receiver for a request that has had no effect. With the client's `request`, the router can try it again.
+    pub(crate) fn retrying(self, request: Option<Box<Routed>>) -> Self {
+        request.map_or(self, Self::Session)
+    }
 }
 
 /// The SETs of the entry that was taken last. While it has any, an empty payload keeps its place.
@@ -68,6 +75,8 @@ pub(crate) struct NewWrite {
 #[derive(Clone, Debug)]
 pub(crate) struct PendingRead {
     pub(crate) waiter: Waiter,
+    /// When it came to the leader.
+    pub(crate) since_us: u64,
     pub(crate) deadline_us: u64,
     pub(crate) query: Query,
     /// How long its answer may be.
@@ -76,20 +85,25 @@ pub(crate) struct PendingRead {
     pub(crate) in_order: bool,
     /// It judges deadlines by no later time than this.
     pub(crate) wall_ms_max: u64,
+    /// Whether it had to wait for a write after it was first served, mostly for the removal of an expired key (T2).
+    pub(crate) has_awaited_write: bool,
     /// The client's request, which is tried elsewhere if this replica no longer leads.
     pub(crate) request: Option<Box<Routed>>,
 }
 
 impl PendingRead {
-    /// For a read that later ones may pass. It could not be deferred any more, only refused (rule 2 of `ordering_queues`).
-    ///
-    /// It keeps its time, or it would never end on a hash in which another field expires during each wait (T2).
-    pub(crate) fn put_off(self, wall_ms: u64) -> Self {
-        Self {
-            bytes_max: None,
-            wall_ms_max: self.wall_ms_max.min(wall_ms),
-            ..self
-        }
+    /// Fixes the time by which the read judges expiry, in case it is served again (T4). Otherwise it would never end on a
+    /// hash in which another field expires during each wait.
+    pub(crate) fn keep_time(&mut self, wall_ms: u64) {
+        self.wall_ms_max = self.wall_ms_max.min(wall_ms);
+    }
+
+    /// Prepares the read for a wait during which later reads of its connection may pass it. After that it could not be
+    /// sent back as too long (rule 2 of `ordering_queues`), so its limit is lifted.
+    pub(crate) fn overtakable(mut self, wall_ms: u64) -> Self {
+        self.keep_time(wall_ms);
+        self.bytes_max = None;
+        self
     }
 }
 
@@ -137,12 +151,14 @@ impl NewWrite {
     }
 }
 
-/// A write that a model holds back.
+/// A write that waits in the sequencer.
 #[derive(Debug)]
 pub(crate) struct QueuedWrite {
     pub(crate) op: Op,
     pub(crate) session: Option<SessionWrite>,
     pub(crate) write: NewWrite,
+    /// When it came to the leader.
+    pub(crate) since_us: u64,
     /// The shard's version when it came.
     pub(crate) version: u64,
 }

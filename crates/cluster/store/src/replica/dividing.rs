@@ -4,8 +4,8 @@ use quorate_model_common::{Txn, sessions};
 use quorate_proto::{CommandError, OnDemand, SessionTotals};
 use quorate_storage::engine::{EngineError, PreparedBatch, View};
 
-use crate::model::Model;
-use crate::records::descriptor::{Applied, Descriptor};
+use crate::model;
+use crate::records::descriptor::Descriptor;
 
 /// What the entry of a split comes to.
 pub(crate) struct Division {
@@ -53,7 +53,7 @@ pub(crate) fn halves(
     };
     sessions::put_totals(&mut txn, tables.0, &kept);
     sessions::put_totals(&mut txn, tables.1, &given);
-    Model::of(&parent, Applied::default()).split_off(&mut txn, &parent, &child)?;
+    model::split_off(&mut txn, &parent, &child)?;
     let rows = PreparedBatch::new(txn.into_batch())?;
     Ok(Halves {
         child,

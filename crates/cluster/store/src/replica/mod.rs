@@ -4,13 +4,13 @@
 //! | --- | --- |
 //! | `writes` | takes and proposes writes, until their outcome is known |
 //! | `set_batch` | gathers plain SETs into one entry |
-//! | `reads` | lets reads wait for a quorum's confirmation, or for an index to be applied (rules R) |
+//! | `reads` | decides whether a read is served under the lease or needs a read index (rules R) |
 //! | `persist` | hands the core's work to the log, and tracks what log GC may remove |
 //! | `backlog` | committed entries that wait |
 //! | `execute`, `dividing` | make the rows of entries and of splits, on any thread |
 //! | `beside`, `fetched` | have jobs do that (rules A) |
 //! | `apply` | lets the result take effect |
-//! | `held` | lends the model what it needs, and sends back the requests that it has held |
+//! | `sequencing` | calls the model's sequencer, and ends the requests that cannot go on waiting |
 //! | `stage` | whether the replica takes part, and what it waits for if not |
 //! | `transitions` | the steps from one stage to the next, and splits |
 //! | `steps` | the next step from the present members to the wanted ones (rules M) |
@@ -26,19 +26,20 @@ pub(crate) mod apply;
 pub(crate) mod backlog;
 pub(crate) mod beside;
 pub(crate) mod changing;
+mod compat;
 pub(crate) mod consensus;
 pub(crate) mod dividing;
 pub(crate) mod execute;
 pub(crate) mod fetched;
 mod forgetting;
-mod held;
 mod lag;
 pub(crate) mod lease;
 pub(crate) mod load;
 pub(crate) mod members;
 mod persist;
-mod reads;
+pub(crate) mod reads;
 mod rest;
+mod sequencing;
 mod set_batch;
 pub(crate) mod size;
 pub(crate) mod stage;

@@ -1,19 +1,62 @@
-//! Reads that wait for a quorum's confirmation, or for an index to be applied (rules R).
+//! Decides how a leader makes a read linearizable (rules R and L; Raft thesis §6.4).
+//!
+//! A leader may have been deposed without knowing it, so it must confirm its leadership for each read. Under a leader lease
+//! that costs nothing. Otherwise a round of heartbeats does it (read index). [`Replica::read_policy`] makes this choice,
+//! for the fast path too. The other choices on a read's way are independent of it:
+//!
+//! 1. `requests::follower_choice` sends the read to a follower, if the client allows that. The follower's request for a
+//!    read index comes here like any other read.
+//! 2. The model's sequencer may make the read wait for locks, or for earlier requests of its connection.
+//! 3. The policy confirms the leadership.
+//! 4. `store::read_queue` reads the rows: on the reactor, or in a job if they are many or not in memory.
 
-use quorate_proto::{Outcome, ReadIndex};
+use quorate_proto::{Query, ReadIndex};
 use quorate_raft::Index;
 
 use super::Replica;
-use crate::api::{ClientOutcome, Refusal};
 use crate::host::Host;
-use crate::host::pending_actions::RequestEvent;
 use crate::model;
-use crate::pending::waiters::{PendingRead, Waiter};
+use crate::pending::waiters::PendingRead;
 use crate::time::Times;
 
+/// What must happen before a leader answers a read from its applied state.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ReadPolicy {
+    /// Nothing: the lease holds, and the state is new enough.
+    Local,
+    /// The lease holds, but this index must be applied first.
+    LocalAfter(Index),
+    /// A quorum must confirm the leadership. Then the commit index and this index must be applied.
+    ReadIndex(Index),
+}
+
 impl Replica {
-    /// Takes a read, and returns it if it can be answered now. `in_order` says that earlier requests of its connection
-    /// are under way, which it must not overtake.
+    /// The policy for a read at this leader. `in_order` says that the read must not overtake earlier requests.
+    #[inline(always)]
+    pub(crate) fn read_policy(&self, host: &Host, times: Times, query: &Query, in_order: bool) -> ReadPolicy {
+        let is_confirmed = match self.descriptor.membership.members[..] {
+            // The only member cannot be deposed. If it hibernates, a round wakes it, so that its load is reported.
+            [_] => self.applied.term == self.raft.term() && !self.is_asleep(),
+            _ => self.holds_lease(host.options.lease_us(), times.mono_us),
+        };
+        // The earlier requests are writes up to the last index, and reads that wait for no more than that, or for a round.
+        let after = if in_order {
+            self.last_taken()
+        } else {
+            self.shown_by_followers()
+        };
+        let follows_round = in_order && self.raft.reads().awaits_round();
+        if !(is_confirmed && host.options.leases) || follows_round || model::needs_quorum(query) {
+            // Applying earlier writes would not confirm the leadership: their acknowledgements may be older than the read.
+            ReadPolicy::ReadIndex(after)
+        } else if after <= self.applied.index {
+            ReadPolicy::Local
+        } else {
+            ReadPolicy::LocalAfter(after)
+        }
+    }
+
+    /// Takes a read and follows its policy. Returns the read if it can be served now.
     #[inline(always)]
     pub(crate) fn take_read(
         &mut self,
@@ -22,31 +65,19 @@ impl Replica {
         in_order: bool,
         read: PendingRead,
     ) -> Option<PendingRead> {
-        let lease_us = host.options.lease_us();
-        let leased = host.options.leases && !model::needs_quorum(&read.query)
-            && self.holds_lease(lease_us, times.mono_us)
-            // An earlier read may wait for a round.
-            && !(in_order && self.raft.reads().awaits_round());
-        let after = if in_order {
-            // The earlier requests: writes up to this index, and reads that wait for no more than that.
-            self.last_taken()
-        } else {
-            self.shown_by_followers()
-        };
-        let by = if leased {
-            &mut host.counters.reads_by_lease
-        } else {
-            &mut host.counters.reads_by_round
-        };
-        *by += 1;
-        self.load.serve(1);
-        match (leased, after <= self.applied.index) {
-            (true, true) => return Some(read),
-            // The lease confirms the leadership. Applying those writes does not: their acknowledgements may be older
-            // than the read.
-            (true, false) => self.raft.reads_mut().wait_for(after, read),
-            (false, _) => {
-                self.raft.reads_mut().ask(read, after);
+        match self.read_policy(host, times, &read.query, in_order) {
+            ReadPolicy::Local => {
+                self.count_leased_read(host);
+                return Some(read);
+            }
+            ReadPolicy::LocalAfter(index) => {
+                self.count_leased_read(host);
+                self.raft.reads_mut().wait_for(index, read);
+            }
+            ReadPolicy::ReadIndex(index) => {
+                host.counters.reads_by_round += 1;
+                self.load.serve(1);
+                self.raft.reads_mut().ask(read, index);
                 self.mark_dirty(host);
             }
         }
@@ -61,17 +92,6 @@ impl Replica {
         } else {
             Index(0)
         }
-    }
-
-    /// Whether a leader may answer from its applied state now. The only member of a shard has nobody to ask for a lease.
-    #[inline]
-    pub(crate) fn reads_at_once(&self, host: &Host, times: Times) -> bool {
-        let is_confirmed = match self.descriptor.membership.members[..] {
-            // The ordinary way wakes it, so that its load is reported.
-            [_] => self.applied.term == self.raft.term() && !self.is_asleep(),
-            _ => self.holds_lease(host.options.lease_us(), times.mono_us),
-        };
-        is_confirmed && host.options.leases && self.shown_by_followers() <= self.applied.index
     }
 
     #[inline]
@@ -93,39 +113,5 @@ impl Replica {
     /// Whether it has a state of its shard that can be read, however old.
     pub(crate) fn is_readable(&self) -> bool {
         self.is_initialized() && self.takes_part() && !self.is_installing() && !self.is_being_rebuilt()
-    }
-
-    /// Sends back a read that this replica can no longer answer.
-    pub(crate) fn retry_read(&self, host: &mut Host, read: PendingRead) {
-        let leader = self.leader_store().filter(|_| !self.is_leader());
-        match read.request {
-            Some(request) => host
-                .pending_actions
-                .tell_requests(RequestEvent::NotProposed(request)),
-            None => host.answer(read.waiter, Outcome::NotLeader { leader }),
-        }
-    }
-
-    /// Takes out all reads that wait here. None of them may be answered: those that wait for a write were not confirmed
-    /// either.
-    pub(crate) fn take_reads(&mut self) -> Vec<PendingRead> {
-        self.model.reads_abandoned();
-        let mut reads = self.raft.reads_mut().take_all();
-        reads.extend(self.model.take_adopted());
-        reads
-    }
-
-    /// Answers the reads whose deadline has passed.
-    pub(crate) fn end_late_reads(&mut self, host: &mut Host, times: Times) {
-        let is_late = |read: &PendingRead| host.deadlines.is_late(read.deadline_us, times.mono_us);
-        for read in self.raft.reads_mut().take_late(is_late) {
-            match read.waiter {
-                Waiter::Client(ticket) => {
-                    let refusal = Refusal::NoLeader(self.descriptor.shard);
-                    host.finish(ticket, ClientOutcome::NotApplied(refusal));
-                }
-                waiter => host.answer(waiter, Outcome::Busy),
-            }
-        }
     }
 }

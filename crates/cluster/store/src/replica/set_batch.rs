@@ -17,16 +17,16 @@ impl Replica {
     /// Whether a SET may share an entry now. Not if a split may be in the log before it: the whole entry would be refused
     /// for one key, and later writes of the other keys would overtake it.
     #[inline]
-    pub(crate) fn set_batchs(&self, host: &Host, op: &Op) -> bool {
+    pub(crate) fn can_batch_set(&self, host: &Host, op: &Op) -> bool {
         let term = self.raft.term();
         let keeps_slots = self.applied.term == term && !self.is_splitting();
         keeps_slots
             && host.knows(Feature::LargeKeys)
             && !host.health.may_lack_space()
-            && !self.model.holds_back(term, op)
+            && !self.intercepts_write(op)
     }
 
-    /// Takes a SET for which [`Replica::set_batchs`] holds.
+    /// Takes a SET for which [`Replica::can_batch_set`] holds.
     #[inline]
     pub(crate) fn take_set(
         &mut self,
@@ -43,7 +43,9 @@ impl Replica {
         self.writes.set_batch.tickets.push(ticket);
         self.writes.set_batch.sets.add(slot, set, times.wall_ms);
         let index = self.last_taken();
-        self.model.set_proposed(set.key, index);
+        if let Some(sequencer) = self.model.sequencer_mut() {
+            sequencer.set_proposed(set.key, index);
+        }
     }
 
     #[inline(never)]

@@ -10,10 +10,10 @@ use super::Replica;
 use crate::api::{ClientOutcome, Refusal};
 use crate::error::StoreError;
 use crate::host::Host;
-use crate::host::pending_actions::RequestEvent;
 use crate::model::{self, Encoded};
 use crate::outage::Outage;
 use crate::pending::waiters::{NewWrite, PendingWrite, QueuedWrite, Waiter};
+use crate::pending::waiting::{Interruption, Progress, Timeouts};
 use crate::time::Times;
 
 impl Replica {
@@ -126,7 +126,9 @@ impl Replica {
     pub(crate) fn free_buffers(&mut self) {
         self.writes.new.shrink_to_fit();
         self.writes.set_batch.sets.free_buffer();
-        self.model.free_buffers();
+        if let Some(sequencer) = self.model.sequencer_mut() {
+            sequencer.free_buffers();
+        }
     }
 
     /// Whether somebody waits for a write that is decided, and only has to be applied here.
@@ -181,20 +183,15 @@ impl Replica {
 
     /// The core did not take a write.
     pub(crate) fn refused(&mut self, host: &mut Host, write: NewWrite, reason: &ProposeError) {
-        if matches!(write.waiter, Waiter::None) {
-            self.forget_sweeps();
-        }
-        let leader = self.leader_store().filter(|_| !self.is_leader());
-        match (write.request, reason) {
-            (Some(request), ProposeError::TooManyUncommittedBytes) => {
-                host.finish(request.ticket(), ClientOutcome::NotApplied(Refusal::Busy));
+        let cause = match (reason, &write.request) {
+            (ProposeError::TooManyUncommittedBytes, Some(request)) => {
+                return host.finish(request.ticket(), ClientOutcome::NotApplied(Refusal::Busy));
             }
-            (Some(request), _) => host
-                .pending_actions
-                .tell_requests(RequestEvent::NotProposed(request)),
-            (None, ProposeError::TooManyUncommittedBytes) => host.answer(write.waiter, Outcome::Busy),
-            (None, _) => host.answer(write.waiter, Outcome::NotLeader { leader }),
-        }
+            (ProposeError::TooManyUncommittedBytes, None) => Interruption::Busy,
+            _ => self.not_leader(),
+        };
+        let waiter = write.waiter.retrying(write.request);
+        self.answer_unproposed(host, waiter, cause.outcome(Progress::NotProposed));
     }
 
     /// Keeps the data of entries that another leader's entries have replaced, for the writes that wait for them.
@@ -247,13 +244,13 @@ impl Replica {
     }
 
     /// Answers the writes whose deadline has passed, or that have waited too long for a leader.
-    pub(crate) fn end_late_writes(&mut self, host: &mut Host, times: Times) {
+    pub(super) fn end_late_writes(&mut self, host: &mut Host, timeouts: Timeouts) {
         for write in self.writes.pending.values_mut() {
             let is_over = |outage: &Outage| {
-                outage.ends_wait_of(write.since_us, &host.options, &host.deadlines, times.mono_us)
+                outage.ends_wait_of(write.since_us, &host.options, &host.deadlines, timeouts.now_us)
             };
-            let outcome = if host.deadlines.is_late(write.deadline_us, times.mono_us) {
-                Outcome::Unknown(UnknownReason::Timeout)
+            let outcome = if timeouts.has_passed(write.deadline_us) {
+                Interruption::Timeout(None).outcome(Progress::Proposed)
             } else if self.outage.as_ref().is_some_and(is_over) {
                 Outcome::Unknown(UnknownReason::NoLeader)
             } else {

@@ -12,10 +12,11 @@ use quorate_storage::engine::{PreparedBatch, View};
 use super::Store;
 use crate::error::StoreError;
 use crate::membership::split::{apply_split, begin_split};
-use crate::model::{self, Applying, Changes, Lookups, garbage};
+use crate::model::{self, Applying, Lookups, Written, garbage};
 use crate::pending::routed::Routed;
 use crate::pending::search::Searcher;
 use crate::pending::waiters::Waiter;
+use crate::pending::waiting::Interruption;
 use crate::replica::apply::{Batch, DecidedWrite, Retry};
 use crate::replica::backlog::{Beside, Ran};
 use crate::replica::beside::Cause;
@@ -57,7 +58,8 @@ impl Store {
             self.follow_pubsub(times);
         }
         if self.follower_reads.has_waiting() {
-            self.end_follower_reads(times)?;
+            let (mut parts, queue, follower_reads) = self.parts();
+            follower_reads.serve_applied(&mut parts, queue, times)?;
         }
         self.run_queues(times)
     }
@@ -128,8 +130,7 @@ impl Store {
                     host.spaces.flushed(replica.descriptor().shard);
                 }
                 let (model, shard) = replica.lend();
-                let changes = Changes::new(&written.changes, has_flushed);
-                model.note_changes(shard.descriptor, &changes)?;
+                model.note_changes(shard.descriptor, Written::Rows(&written.changes), has_flushed)?;
                 batch.add(written, executed);
             }
             Attempt::TooLong => replica.apply_beside(host, key_events, Cause::Long),
@@ -167,7 +168,7 @@ impl Store {
         }
         let (model, shard) = replica.lend();
         model.forget_cached(shard.descriptor);
-        model.note_summary(shard.descriptor, &mut summary, has_flushed)?;
+        model.note_changes(shard.descriptor, Written::ByJob(&mut summary), has_flushed)?;
         self.write_batch(times, Some(rows), batch)?;
         if summary.key_count() as u64 > self.host.options.turn_rows_max() {
             self.host.discard((summary, executed));
@@ -180,10 +181,9 @@ impl Store {
         for ended in apply_split(&mut self.host, &mut self.shards, at, division)? {
             self.end(ended);
         }
-        // Their keys may belong to the new shard. Those that do not, come back.
-        for read in self.shards[at].model.take_adopted() {
-            self.shards[at].retry_read(&mut self.host, read);
-        }
+        self.shards[at].with_sequencer(&mut self.host, |sequencer, _, _| {
+            sequencer.interrupt(Interruption::Split)
+        });
         Ok(())
     }
 
@@ -249,11 +249,7 @@ impl Store {
         self.collect_log(at);
         // Mostly nothing follows, and another round for the replica would be in vain.
         let replica = &mut self.shards[at];
-        if replica.needs_turn()
-            || replica.model.holds_any()
-            || replica.model.has_adopted()
-            || replica.is_guarded()
-        {
+        if replica.needs_turn() || replica.may_release() || replica.has_blocked() {
             replica.mark_dirty(&mut self.host);
         }
         self.serve_applied(times, at)
@@ -270,7 +266,13 @@ impl Store {
             retry,
         } = ended;
         let (outcome, mut op) = match retry {
-            None => return self.answer_behind_messages(at, waiter, outcome, deadline_us),
+            None => {
+                let shard = self.shards[at].descriptor().shard;
+                return self
+                    .parts()
+                    .0
+                    .answer_behind_messages(shard, waiter, outcome, deadline_us);
+            }
             Some(Retry::Moved(address, op)) => (self.shards.stale_epoch(at, Some(address)), op),
             Some(Retry::Superseded(op)) => (outcome, op),
         };

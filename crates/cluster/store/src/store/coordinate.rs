@@ -1,6 +1,6 @@
 //! Drives the coordinator of transactions over shards, while a replica here leads its shard (rules C).
 
-use quorate_proto::{Answer, Feature, ForwardBody, Op, Outcome, Query, UnknownReason};
+use quorate_proto::{Answer, Feature, ForwardBody, Op, Outcome, Query};
 use quorate_storage::ShardId;
 
 use super::Store;
@@ -9,7 +9,7 @@ use crate::model::coordinator::decisions;
 use crate::model::coordinator::io::Surroundings;
 use crate::model::coordinator::queue::Member;
 use crate::model::{Round, RoundOf};
-use crate::pending::waiters::Waiter;
+use crate::pending::waiting::Interruption;
 use crate::requests::ForLeader;
 use crate::time::Times;
 
@@ -27,7 +27,7 @@ impl Store {
     #[inline(never)]
     pub(super) fn ask_coordinator(&mut self, times: Times, request: ForLeader) {
         // With its request, a read of a client here can be tried again like one that was forwarded.
-        let waiter = request.request.map_or(request.waiter, Waiter::Session);
+        let waiter = request.waiter.retrying(request.request);
         if self.seat_coordinator() != Some(request.at) {
             self.host.answer(waiter, Outcome::NotLeader { leader: None });
             return;
@@ -100,10 +100,9 @@ impl Store {
         let host = &self.host;
         self.coordinator.step(&Surroundings {
             times,
-            tick_us: host.options.tick_us,
+            timeouts: host.timeouts(times),
             election_us: host.options.election_timeout_us(),
             cluster_version: host.version.in_force(),
-            deadlines: &host.deadlines,
             pubsub: &self.services.pubsub,
             has_applied_all,
             is_handing_over: replica.raft.transferring_to().is_some(),
@@ -119,13 +118,12 @@ impl Store {
 
     pub(super) fn tick_coordinator(&mut self, times: Times) {
         self.seat_coordinator();
-        self.coordinator
-            .tick(|deadline_us| self.host.deadlines.is_late(deadline_us, times.mono_us));
+        self.coordinator.tick(self.host.timeouts(times));
         self.answer_transactions();
     }
 
     pub(super) fn abandon_transactions(&mut self) {
-        self.coordinator.send_all_back(UnknownReason::ShuttingDown);
+        self.coordinator.interrupt(Interruption::Shutdown);
         self.answer_transactions();
     }
 

@@ -9,6 +9,7 @@ use quorate_proto::{Answer, Op, PlainSet, Query};
 use super::Store;
 use crate::api::{FastPath, RequestId, Target};
 use crate::pending::routed::OrderingQueueKey;
+use crate::replica::reads::ReadPolicy;
 use crate::shards::router::Place;
 use crate::time::Times;
 
@@ -35,7 +36,10 @@ impl FastPath for Store {
         let is_next = !self
             .requests
             .has_ordering_queue(OrderingQueueKey { stream, target });
-        if !is_next || !replica.reads_at_once(host, times) || replica.stops_read(query) {
+        if !is_next
+            || replica.read_policy(host, times, query, false) != ReadPolicy::Local
+            || replica.intercepts_read(query, false)
+        {
             return None;
         }
         let view = Budgeted::new(&*host.engine, READ_ROWS_MAX);
@@ -57,7 +61,7 @@ impl FastPath for Store {
         let target = Target::Slot(slot);
         if let Some(set) = PlainSet::of(op)
             && let Some(at) = self.leader_of_slot(slot)
-            && self.shards[at].set_batchs(&self.host, op)
+            && self.shards[at].can_batch_set(&self.host, op)
             && let Some(ticket) =
                 self.requests
                     .write_here(&self.host, id, OrderingQueueKey { stream, target })

@@ -1,37 +1,70 @@
-//! Reads that wait at a follower. `follow` serves them.
+//! Follower reads: a replica that does not lead answers reads from its own state (rules R4 to R7; Raft thesis §6.4).
+//!
+//! For a linearizable read, the follower asks the leader for a read index, and answers once it has applied that index. The
+//! reads that a replica gets in one turn share one such request. It is an ordinary forwarded read and not a Raft message,
+//! so a leader with a lease answers it without a quorum round. A stale read needs no index.
+//!
+//! If anything goes wrong, the reads go to the leader: when the index does not come within a few ticks, the replica lags,
+//! the leader changes, or the shard is split. So no read waits here until its deadline.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use quorate_proto::ReadIndex;
+use quorate_model_common::Budgeted;
+use quorate_model_common::counts::KeyCounts;
+use quorate_model_common::panics::contain;
+use quorate_proto::{Answer, ForwardBody, Query, ReadIndex};
 use quorate_storage::ShardId;
+use quorate_storage::engine::EngineError;
 
-use crate::api::RequestId;
+use super::parts::Parts;
+use super::read_queue::{ReadQueue, Reader};
+use crate::api::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode, Target};
+use crate::error::StoreError;
+use crate::host::Host;
+use crate::model::{self, Served};
+use crate::pending::jobs::JobKind;
 use crate::pending::waiters::FollowerRead;
+use crate::replica::Replica;
+use crate::shards::Shards;
+use crate::time::Times;
 
-/// The request ids of the questions, which are used in turn.
-pub(super) const QUESTIONS: Range<u64> = u64::MAX - (1 << 30)..u64::MAX;
+/// The ids of the requests for a read index. They are used in turn.
+pub(super) const REQUESTS: Range<u64> = u64::MAX - (1 << 30)..u64::MAX;
+
+/// Ticks after which reads go to the leader, because their request was lost or the replica lags.
+const PATIENCE_TICKS: u64 = 3;
 
 /// The reads that replicas of this worker are to serve as followers.
 #[derive(Default)]
 pub(super) struct FollowerReads {
-    /// Those of this turn.
-    pub(super) new: Vec<FollowerRead>,
-    /// Oldest first. No queue is empty.
-    pub(super) waiting: BTreeMap<ShardId, VecDeque<Batch>>,
-    /// The questions under way.
-    pub(super) asked: BTreeMap<RequestId, ShardId>,
-    pub(super) questions: u64,
+    /// The reads that came in this turn.
+    new: Vec<FollowerRead>,
+    /// The batches of each shard, oldest first. No queue is empty.
+    waiting: BTreeMap<ShardId, VecDeque<Batch>>,
+    /// The requests for a read index that are under way.
+    asked: BTreeMap<RequestId, ShardId>,
+    requests_sent: u64,
 }
 
-/// Reads that came before one question was asked.
-pub(super) struct Batch {
-    pub(super) question: RequestId,
-    pub(super) asked_us: u64,
-    /// The tick from which it waits no longer.
-    pub(super) until_tick: u64,
-    pub(super) index: Option<ReadIndex>,
-    pub(super) reads: Vec<FollowerRead>,
+/// Reads that share a request for a read index. All of them came before it was sent.
+struct Batch {
+    request: RequestId,
+    asked_us: u64,
+    /// From this tick on, the reads go to the leader.
+    until_tick: u64,
+    index: Option<ReadIndex>,
+    reads: Vec<FollowerRead>,
+}
+
+impl Batch {
+    /// The read index, if the replica has applied it.
+    fn reached_by(&self, replica: &Replica) -> Option<ReadIndex> {
+        let applied = replica.applied();
+        // R5: the leader of a later term does not know that its entries are shown here.
+        self.index
+            .filter(|read| applied.index >= read.index && applied.term == read.term)
+    }
 }
 
 impl FollowerReads {
@@ -48,4 +81,143 @@ impl FollowerReads {
     pub(super) fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
+
+    /// Serves the stale reads of this turn. Returns the requests for the read indexes of the others.
+    pub(super) fn begin(
+        &mut self,
+        parts: &mut Parts<'_>,
+        queue: &mut ReadQueue,
+        times: Times,
+    ) -> Result<Vec<ClientRequest>, EngineError> {
+        let mut by_shard: BTreeMap<ShardId, Vec<FollowerRead>> = BTreeMap::new();
+        for read in std::mem::take(&mut self.new) {
+            if read.may_be_stale {
+                let (served, since_us) = (serve(parts, &read, times.wall_ms)?, times.mono_us);
+                queue.submit(parts, times, Reader::Follower { read, since_us }, served);
+            } else {
+                by_shard.entry(read.shard).or_default().push(read);
+            }
+        }
+        let ask = |(shard, reads)| {
+            self.requests_sent += 1;
+            let id = RequestId(REQUESTS.start + self.requests_sent % (REQUESTS.end - REQUESTS.start));
+            self.asked.insert(id, shard);
+            self.waiting.entry(shard).or_default().push_back(Batch {
+                request: id,
+                asked_us: times.mono_us,
+                until_tick: parts.host.ticks() + PATIENCE_TICKS,
+                index: None,
+                reads,
+            });
+            ClientRequest {
+                id,
+                stream: id.0,
+                target: Target::Shard(shard),
+                body: ForwardBody::Read(Query::ReadIndex),
+                session: None,
+                mode: RouteMode::Proxy,
+                read_from: ReadFrom::Leader,
+                timeout_ms: (PATIENCE_TICKS * parts.host.options.tick_us / 1000) as u32,
+            }
+        };
+        Ok(by_shard.into_iter().map(ask).collect())
+    }
+
+    /// Takes the outcome of a request for a read index.
+    pub(super) fn take_read_index(
+        &mut self,
+        host: &mut Host,
+        shards: &mut Shards,
+        request: RequestId,
+        outcome: &ClientOutcome,
+    ) -> Result<(), StoreError> {
+        let Some(shard) = self.asked.remove(&request) else {
+            return Ok(());
+        };
+        let (Some(at), Some(batches)) = (shards.find(shard), self.waiting.get_mut(&shard)) else {
+            return Ok(());
+        };
+        // R4: the answer says nothing about reads that came after the request.
+        let Some(batch) = batches.iter_mut().find(|batch| batch.request == request) else {
+            return Ok(());
+        };
+        let replica = &mut shards[at];
+        replica.mark_dirty(host);
+        if let ClientOutcome::Done(Answer::ReadIndex(read)) = *outcome
+            && replica.is_readable()
+        {
+            // Raft would learn of the commit only with the next append or heartbeat (ADR 2).
+            replica
+                .raft
+                .report_committed(read.index, read.term)
+                .map_err(StoreError::raft(shard))?;
+            // Appends travel ahead of the answer, so a replica that lacks the entry is not about to get it.
+            batch.index = Some(read).filter(|read| read.index <= replica.raft.commit());
+        }
+        if batch.index.is_none() {
+            batch.until_tick = 0;
+        }
+        Ok(())
+    }
+
+    /// Serves the reads whose index is applied, and sends those that have waited too long to the leader. R7: both happen
+    /// in the order of arrival.
+    pub(super) fn serve_applied(
+        &mut self,
+        parts: &mut Parts<'_>,
+        queue: &mut ReadQueue,
+        times: Times,
+    ) -> Result<(), EngineError> {
+        for (shard, batches) in &mut self.waiting {
+            while let Some(batch) = batches.front() {
+                let reached = parts
+                    .shards
+                    .get(*shard)
+                    .and_then(|replica| batch.reached_by(replica));
+                if reached.is_none() && parts.host.ticks() < batch.until_tick {
+                    break;
+                }
+                // R6: expiry goes by the most that the leader's clock can show by now. By a slow clock here, keys would
+                // outlive their deadline.
+                let since_us = batch.asked_us;
+                let waited_ms = times.mono_us.saturating_sub(since_us).div_ceil(1000);
+                for read in batches.pop_front().into_iter().flat_map(|batch| batch.reads) {
+                    let served = match reached {
+                        Some(index) => serve(parts, &read, index.wall_ms.saturating_add(waited_ms))?,
+                        None => Served::ELSEWHERE,
+                    };
+                    queue.submit(parts, times, Reader::Follower { read, since_us }, served);
+                }
+            }
+        }
+        self.waiting.retain(|_, batches| !batches.is_empty());
+        Ok(())
+    }
+}
+
+/// Reads the replica's applied state. The result is [`Served::ELSEWHERE`] if only the leader can answer.
+fn serve(parts: &mut Parts<'_>, read: &FollowerRead, wall_ms: u64) -> Result<Served, EngineError> {
+    // R6: after a split the key's rows are still in this space, but the index says nothing about the shard that has them.
+    let can_serve = |replica: &&Replica| {
+        replica.is_readable() && model::moved_address(replica.descriptor(), &read.query).is_none()
+    };
+    let Some(replica) = parts.shards.get(read.shard).filter(can_serve) else {
+        return Ok(Served::ELSEWHERE);
+    };
+    let (host, descriptor, applied) = (&mut *parts.host, replica.descriptor(), replica.applied());
+    let (rows, mut counts) = (host.allowance.rows(), KeyCounts::default());
+    let view = Budgeted::new(&*host.engine, rows);
+    let answer =
+        contain(|| model::serve_as_follower(&view, descriptor, applied, wall_ms, &read.query, &mut counts));
+    host.allowance.spend(rows - view.left());
+    Ok(match answer {
+        Err(error) if error.is_postponed() => {
+            let reading =
+                model::reading_as_follower(&*host.engine, descriptor, applied, wall_ms, &read.query);
+            Served::Job(reading, JobKind::after(&view))
+        }
+        Err(error) => host.fail_read(error)?,
+        Ok(Some(answer)) => parts.services.answer_within(answer, counts, read.bytes_max),
+        Ok(None) => Served::ELSEWHERE,
+    })
 }

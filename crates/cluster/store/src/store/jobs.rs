@@ -16,7 +16,10 @@ impl Store {
         match done.deliver() {
             Wake::Nobody => {}
             Wake::Snapshot(shard, peer) => self.snapshots.pump(&mut self.host, shard, peer)?,
-            Wake::Read(place, kind) => self.read_job_ended(times, place, kind)?,
+            Wake::Read(place, kind) => {
+                let (mut parts, queue, _) = self.parts();
+                queue.job_ended(&mut parts, times, place, kind)?;
+            }
             Wake::Replica(shard) => {
                 if let Some(at) = self.shards.find(shard) {
                     self.shards[at].mark_dirty(&mut self.host);

@@ -1,15 +1,12 @@
 //! Reads whose client has little room for the answer. Only the leader finds out how long an answer is, and by then a
 //! thousand reads of the client may be under way.
 
-use quorate_proto::Outcome;
-
 use super::Store;
 use crate::api::{ClientRequest, Deferred, RequestId};
 use crate::error::StoreError;
 use crate::io::Input;
 use crate::model;
 use crate::pending::routed::Room;
-use crate::pending::waiters::PendingRead;
 use crate::time::Times;
 
 impl Store {
@@ -48,14 +45,5 @@ impl Store {
     pub fn keep_deferred(&mut self, times: Times, is_wanted: impl Fn(RequestId) -> bool) {
         self.requests
             .keep_deferred(&mut self.host, times.mono_us, is_wanted);
-    }
-
-    /// Sends back a read whose answer would have so many bytes.
-    pub(super) fn defer_read(&mut self, read: PendingRead, bytes: u32) {
-        match read.request {
-            // At once, so that the next read of its ordering queue finds it there.
-            Some(routed) => self.requests.defer(&mut self.host, *routed, bytes),
-            None => self.host.answer(read.waiter, Outcome::TooLong(bytes)),
-        }
     }
 }

@@ -1,13 +1,12 @@
 //! Tells publish/subscribe what it must know of the replicas and the requests here, and does for it what only the store
 //! can: it withholds answers, and proposes entries.
 
-use quorate_proto::{EntryMark, Feature, Op, Outcome, ShardProgress, UnknownReason, Unsplittable};
+use quorate_proto::{EntryMark, Feature, Op, ShardProgress, UnknownReason, Unsplittable};
 use quorate_request::Span;
 
 use super::Store;
 use crate::host::Host;
 use crate::model::{Here, PubSub};
-use crate::pending::waiters::Waiter;
 use crate::replica::Replica;
 use crate::time::Times;
 
@@ -57,25 +56,6 @@ impl Store {
             .receipts
             .end_answers(UnknownReason::Timeout, has_passed);
         self.follow_pubsub(times);
-    }
-
-    /// E9: answers a request once the subscribers' stores have all that its shard has published so far.
-    #[inline]
-    pub(super) fn answer_behind_messages(
-        &mut self,
-        at: usize,
-        waiter: Waiter,
-        outcome: Outcome,
-        deadline_us: u64,
-    ) {
-        let receipts = &mut self.services.pubsub.receipts;
-        if receipts.is_idle() {
-            return self.host.answer(waiter, outcome);
-        }
-        let shard = self.shards[at].descriptor().shard;
-        if let Some((waiter, outcome)) = receipts.withhold(shard, waiter, outcome, deadline_us) {
-            self.host.answer(waiter, outcome);
-        }
     }
 
     pub(super) fn abandon_withheld_answers(&mut self) {
@@ -128,7 +108,7 @@ impl Store {
             if let Some(at) = self
                 .shards
                 .find(shard)
-                .filter(|at| self.shards[*at].model.holds_any())
+                .filter(|at| self.shards[*at].may_release())
             {
                 self.shards[at].mark_dirty(host);
             }

@@ -14,9 +14,10 @@
 //! | `workers`, `telling` | exchange messages with the other workers of the store |
 //! | `lead` | takes requests as a leader |
 //! | `fast_path` | takes the most common of them by a shorter way |
-//! | `follow`, `follower_reads` | serve reads as a follower |
-//! | `read_jobs`, `read_lines` | have long and cold reads done by jobs |
-//! | `rounds` | takes what a model has held back, and has the driver run its rounds |
+//! | `follower_reads` | serves reads as a follower |
+//! | `read_queue` | serves confirmed reads, long and cold ones by jobs |
+//! | `parts` | what these two borrow from the store |
+//! | `rounds` | takes the requests that a sequencer releases, and has the driver run scripts |
 //! | `jobs` | takes what other threads have done |
 //! | `prepared`, `inquiries` | ask the coordinator about batches that stay prepared |
 //! | `coordinate` | drives the coordinator of transactions over shards |
@@ -34,7 +35,6 @@ mod apply;
 mod apply_line;
 mod coordinate;
 mod fast_path;
-mod follow;
 mod follower_reads;
 mod inquiries;
 mod jobs;
@@ -45,10 +45,10 @@ mod log_gc;
 mod may_stop;
 mod naps;
 mod open;
+mod parts;
 mod peers;
 mod prepared;
-mod read_jobs;
-mod read_lines;
+mod read_queue;
 mod regions;
 mod rounds;
 mod sleep;
@@ -70,7 +70,7 @@ use quorate_raft::Buffers;
 use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
 
-use crate::api::{ClientOutcome, Refusal, RequestId};
+use crate::api::{ClientOutcome, RequestId};
 use crate::control::Control;
 use crate::control::collector;
 use crate::control::orders::take_order;
@@ -84,10 +84,10 @@ use crate::membership::first_region;
 use crate::membership::leaders::transfer_to;
 use crate::membership::lifecycle::{self, UnknownShards};
 use crate::membership::split::first_records_written;
-use crate::membership::split_checker::{drop_split_plan, ids_for_split};
+use crate::membership::split_checker::ids_for_split;
 use crate::model::coordinator::{self, Coordinator};
 use crate::model::{Audience, Services};
-use crate::pending::waiters::Waiter;
+use crate::pending::waiting::Interruption;
 use crate::repair::{rebuild, recovery};
 use crate::replica::Replica;
 use crate::requests::Requests;
@@ -97,7 +97,8 @@ use crate::store::apply_line::ApplyLine;
 use crate::store::follower_reads::FollowerReads;
 use crate::store::inquiries::Inquiries;
 use crate::store::naps::Naps;
-use crate::store::read_lines::ReadLines;
+use crate::store::parts::Parts;
+use crate::store::read_queue::ReadQueue;
 use crate::store::telling::Telling;
 use crate::time::{SteadyClock, Times};
 use crate::users::{self, UserCopy};
@@ -110,7 +111,7 @@ pub struct Store {
     shards: Shards,
     requests: Requests,
     follower_reads: FollowerReads,
-    read_lines: ReadLines,
+    read_queue: ReadQueue,
     inquiries: Inquiries,
     snapshots: Snapshots,
     control: Control,
@@ -188,6 +189,19 @@ impl Store {
             Input::Shutdown => self.host.process.begin_to_stop(),
         }
         self.run_queues(times)
+    }
+
+    /// Borrows the components in which reads wait, and apart from them what they work with.
+    #[inline(always)]
+    fn parts(&mut self) -> (Parts<'_>, &mut ReadQueue, &mut FollowerReads) {
+        let parts = Parts {
+            host: &mut self.host,
+            shards: &mut self.shards,
+            requests: &mut self.requests,
+            services: &mut self.services,
+            control: &mut self.control,
+        };
+        (parts, &mut self.read_queue, &mut self.follower_reads)
     }
 
     /// Hands work from one part to another, until all queues are empty.
@@ -326,8 +340,9 @@ impl Store {
         replies: Vec<(RequestId, ClientOutcome)>,
     ) -> Result<(), StoreError> {
         for reply in replies {
-            if follower_reads::QUESTIONS.contains(&reply.0.0) {
-                self.take_read_index(reply.0, &reply.1)?;
+            if follower_reads::REQUESTS.contains(&reply.0.0) {
+                self.follower_reads
+                    .take_read_index(&mut self.host, &mut self.shards, reply.0, &reply.1)?;
                 continue;
             }
             if coordinator::io::REQUESTS.contains(&reply.0.0) {
@@ -475,22 +490,12 @@ impl Store {
     /// Answers all requests with what is known of them, for example because the node stops without being drained.
     pub fn abandon(&mut self) {
         self.abandon_transactions();
-        self.abandon_read_jobs();
+        let (mut parts, queue, _) = self.parts();
+        queue.shut_down(&mut parts);
         self.abandon_withheld_answers();
         for at in 0..self.shards.len() {
             self.shards[at].give_up_writes(&mut self.host, UnknownReason::ShuttingDown);
-            self.shards[at].return_held(&mut self.host);
-            let nowhere = quorate_proto::Outcome::NotLeader { leader: None };
-            drop_split_plan(&mut self.host, &mut self.shards, at, nowhere.clone());
-            for read in self.shards[at].take_reads() {
-                match read.waiter {
-                    Waiter::Client(ticket) => {
-                        let refusal = ClientOutcome::NotApplied(Refusal::ShuttingDown);
-                        self.host.finish(ticket, refusal);
-                    }
-                    waiter => self.host.answer(waiter, nowhere.clone()),
-                }
-            }
+            self.interrupt_replica(at, Interruption::Shutdown);
         }
         while let Some(event) = self.host.pending_actions.next_request_event() {
             self.take_request_event(event);

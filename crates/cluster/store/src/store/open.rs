@@ -133,7 +133,7 @@ impl Store {
                 naps: Naps::default(),
                 coordinator: Default::default(),
                 follower_reads: FollowerReads::default(),
-                read_lines: Default::default(),
+                read_queue: Default::default(),
                 inquiries: Inquiries::default(),
                 to_apply: Default::default(),
                 buffers: Buffers::new(),

@@ -78,7 +78,9 @@ impl Store {
         self.requests.peer_down(&mut self.host, store);
         self.services.pubsub.peer_down(&mut self.host, store);
         for replica in self.shards.iter_mut() {
-            replica.model.peer_down(store);
+            if let Some(sequencer) = replica.model.sequencer_mut() {
+                sequencer.peer_down(store);
+            }
             if let Some(peer) = replica.descriptor().replica_on(store) {
                 replica.raft.report_unreachable(peer);
             }

@@ -1,6 +1,6 @@
-//! Takes the requests that a model has held back, and has the driver run its rounds (rules X).
+//! Takes the requests that a sequencer releases, and has the driver run its rounds of scripts (rules X).
 
-use quorate_proto::{Op, Outcome};
+use quorate_proto::Op;
 
 use super::Store;
 use crate::error::StoreError;
@@ -11,26 +11,26 @@ use crate::replica::execute::ENTRY_BYTES_PER_ROW;
 use crate::time::Times;
 
 impl Store {
-    /// Takes all that a replica's model lets go now.
-    pub(super) fn release_held(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
-        if !self.shards[at].serves() {
-            self.shards[at].return_held(&mut self.host);
+    /// Takes all requests that a replica's sequencer lets go now.
+    pub(super) fn release_waiting(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
+        let (host, replica) = (&mut self.host, &mut self.shards[at]);
+        if !replica.serves() {
+            replica.interrupt(host, replica.not_leader());
             return Ok(());
         }
-        let (model, shard) = self.shards[at].lend();
-        model.begin_release(&mut self.host, &shard)?;
+        replica
+            .with_sequencer(host, |sequencer, shard, host| {
+                sequencer.begin_release(host, shard)
+            })
+            .transpose()?;
         loop {
             let may_split = self.may_split(at);
-            let (model, shard) = self.shards[at].lend();
-            let released = model.release(&shard, may_split);
-            self.shards[at].send_returned(&mut self.host);
-            match released {
+            let released = self.shards[at].with_sequencer(&mut self.host, |sequencer, shard, _| {
+                sequencer.release(shard, may_split)
+            });
+            match released.flatten() {
                 None => return Ok(()),
-                Some(Released::Read(read)) => {
-                    if let Some(read) = self.shards[at].take_read(&mut self.host, times, true, read) {
-                        self.serve_read(times, at, read)?;
-                    }
-                }
+                Some(Released::Read(read)) => self.lead_read(times, at, true, read)?,
                 Some(Released::Write(queued)) => self.take_queued(times, at, queued)?,
                 Some(Released::Urgent(queued)) => {
                     self.take_queued(times, at, queued)?;
@@ -40,7 +40,6 @@ impl Store {
                     let outcome = self.shards.stale_epoch(at, model::address_of_op(&queued.op));
                     self.host.answer(queued.write.waiter, outcome);
                 }
-                Some(Released::Left(queued)) => self.host.answer(queued.write.waiter, Outcome::LeavesSlot),
                 Some(Released::Round) => return self.begin_round(times, at),
             }
         }
@@ -51,8 +50,12 @@ impl Store {
         self.host.note_version(Round::FEATURE.since())?;
         self.host.counters.script_rounds += 1;
         let (number, version) = (self.host.counters.script_rounds, self.host.version.in_force());
-        let (model, context) = self.lend(times, at);
-        let mut round = model.begin_round(&context, number, version);
+        let (mut parts, ..) = self.parts();
+        let (model, context) = parts.lend(times, at);
+        let sequencer = model
+            .sequencer_mut()
+            .expect("a sequencer has asked for the round");
+        let mut round = sequencer.begin_round(&context, number, version);
         round.large_bytes = ENTRY_BYTES_PER_ROW.saturating_mul(self.host.options.work_rows_max as usize);
         self.host.out.rounds.push(Round(RoundOf::Shard(Box::new(round))));
         Ok(())
@@ -95,9 +98,11 @@ impl Store {
             return Ok(());
         };
         let replica = &mut self.shards[at];
-        let (model, shard) = replica.lend();
         let counts = rounded.counts;
-        let Some(mut proposals) = model.round_ended(&shard, rounded)? else {
+        let ended = replica.with_sequencer(&mut self.host, |sequencer, shard, _| {
+            sequencer.round_ended(shard, rounded)
+        });
+        let Some(mut proposals) = ended.transpose()?.flatten() else {
             return Ok(());
         };
         self.services.key_counts += counts;
@@ -116,9 +121,6 @@ impl Store {
             replica.take_encoded(&mut self.host, then, queued, entry);
         }
         replica.mark_dirty(&mut self.host);
-        if let Some(left) = proposals.left {
-            self.host.answer(left.write.waiter, Outcome::LeavesSlot);
-        }
         self.run_queues(times)
     }
 }

@@ -32,9 +32,7 @@ impl Store {
             shards[at].lag_tick(host.options.election_ticks, |store| host.peers.is_up(store));
             shards[at].backlog_tick(host, times);
             shards.outage_tick(host, times, at);
-            shards[at].end_late_writes(host, times);
-            shards[at].end_late_reads(host, times);
-            shards[at].end_late_held(host, times);
+            shards[at].time_out(host, times);
             manage::membership_tick(host, shards, times, at)?;
             split_tick(host, shards, times, at)?;
             shards.map_tick(host, times, at);
@@ -47,8 +45,8 @@ impl Store {
             }
             self.shards[at].mark_dirty(&mut self.host);
         }
-        self.end_late_read_jobs(times);
-        self.serve_put_off(times)?;
+        let (mut parts, queue, _) = self.parts();
+        queue.tick(&mut parts, times)?;
         self.tick_coordinator(times);
         self.end_late_withheld_answers(times);
         // First, so that requests that came back at their deadline are ended below.

@@ -1,7 +1,7 @@
 //! Ends a turn: sends and stores what the consensus cores ask for, and handles durable log writes.
 
 use quorate_member::{LogToken, LogWrites};
-use quorate_proto::{Feature, Outcome, PeerMessage, RaftEnvelope};
+use quorate_proto::{Feature, PeerMessage, RaftEnvelope};
 use quorate_raft::{Message, MessageBody, Ready, Role};
 use quorate_storage::ShardId;
 
@@ -9,6 +9,7 @@ use super::Store;
 use super::listeners::progress;
 use crate::error::StoreError;
 use crate::membership::split_checker::drop_split_plan;
+use crate::pending::waiting::{Interruption, Progress};
 use crate::time::Times;
 
 impl Store {
@@ -16,7 +17,10 @@ impl Store {
     pub fn advance(&mut self, times: Times) -> Result<(), StoreError> {
         self.dispatch_ready(times)?;
         if self.follower_reads.has_new() {
-            self.begin_follower_reads(times)?;
+            let (mut parts, queue, follower_reads) = self.parts();
+            for request in follower_reads.begin(&mut parts, queue, times)? {
+                self.client(times, request)?;
+            }
         }
         if self.coordinator.is_due() {
             self.coordinate(times)?;
@@ -31,8 +35,8 @@ impl Store {
         let turn = self.host.turn.take_list();
         for &at in &turn {
             let shard = self.shards[at].descriptor().shard;
-            if self.shards[at].model.may_release() || self.shards[at].is_guarded() {
-                self.release_held(times, at)?;
+            if self.shards[at].may_release() {
+                self.release_waiting(times, at)?;
             }
             self.shards[at].set_dirty(false);
             self.reset_log(times, at, &mut writes)?;
@@ -45,8 +49,12 @@ impl Store {
             }
             self.to_apply.offer(&mut self.shards[at]);
             self.notice_role(times, at);
-            if self.shards[at].model.has_adopted() {
-                self.shards[at].wake(&mut self.host, times)?;
+            if self.shards[at].has_blocked() {
+                self.shards[at]
+                    .with_sequencer(&mut self.host, |sequencer, shard, host| {
+                        sequencer.wake(host, shard, times)
+                    })
+                    .transpose()?;
             }
             if self.shards[at].is_asleep() {
                 self.wake_if_disturbed(times, at)?;
@@ -223,8 +231,7 @@ impl Store {
         let (leader, role) = (replica.raft.leader(), replica.raft.role());
         let seen = replica.end_turn();
         // It may have led for only a part of the turn, and taken reads then.
-        let was_leader =
-            seen.1 == Role::Leader || !replica.raft.reads().is_empty() || replica.model.has_adopted();
+        let was_leader = seen.1 == Role::Leader || !replica.raft.reads().is_empty() || replica.has_blocked();
         if (leader, role) == seen && (role == Role::Leader || !was_leader) {
             return;
         }
@@ -239,7 +246,8 @@ impl Store {
                 .elected(&mut self.host, times.mono_us, shard, term);
         }
         if was_leader && role != Role::Leader {
-            self.leadership_lost(at);
+            let cause = self.shards[at].not_leader();
+            self.interrupt_replica(at, cause);
         }
         if leader.is_some() {
             let shard = self.shards[at].descriptor().shard;
@@ -247,15 +255,15 @@ impl Store {
         }
     }
 
-    /// The replica no longer leads. Reads that were not confirmed go to the new leader. Writes stay: their entries may
-    /// still be applied, and then they are answered (O1).
-    fn leadership_lost(&mut self, at: usize) {
-        self.shards[at].return_held(&mut self.host);
-        self.shards[at].forget_sweeps();
-        let elsewhere = Outcome::NotLeader { leader: None };
-        drop_split_plan(&mut self.host, &mut self.shards, at, elsewhere);
-        for read in self.shards[at].take_reads() {
-            self.shards[at].retry_read(&mut self.host, read);
-        }
+    /// Ends the waits of a replica's requests that are not in the log. Proposed writes stay: their entries may still be
+    /// applied, and then they are answered (O1).
+    pub(super) fn interrupt_replica(&mut self, at: usize, cause: Interruption) {
+        self.shards[at].interrupt(&mut self.host, cause);
+        drop_split_plan(
+            &mut self.host,
+            &mut self.shards,
+            at,
+            cause.outcome(Progress::NotProposed),
+        );
     }
 }

@@ -80,6 +80,8 @@ pub(crate) struct Node {
     pub(crate) answers: Vec<Outcome>,
     /// Outcomes for its own clients.
     pub(crate) replies: Vec<ClientOutcome>,
+    /// A request whose outcomes are kept here, and not in `replies`.
+    pub(crate) observed: Option<(RequestId, Vec<ClientOutcome>)>,
 }
 
 pub(crate) struct Cluster {
@@ -401,6 +403,7 @@ impl Node {
             holds_jobs: false,
             answers: Vec::new(),
             replies: Vec::new(),
+            observed: None,
         }
     }
 
@@ -419,8 +422,12 @@ impl Node {
                 assert_eq!(message, ModelDisk::INJECTED_PANIC, "a request has panicked");
             }
             sends.append(&mut effects.sends);
-            self.replies
-                .extend(effects.replies.drain(..).map(|(_, outcome)| outcome));
+            for (id, outcome) in effects.replies.drain(..) {
+                match &mut self.observed {
+                    Some((observed, outcomes)) if *observed == id => outcomes.push(outcome),
+                    _ => self.replies.push(outcome),
+                }
+            }
             let mut inputs = Vec::new();
             for (token, batch) in effects.log.extract_if(.., |_| !self.log_stalls) {
                 self.log.extend(batch.ops);

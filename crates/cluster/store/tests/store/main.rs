@@ -27,3 +27,4 @@ mod scene;
 mod snapshots;
 mod sweeps;
 mod versions;
+mod waiting;

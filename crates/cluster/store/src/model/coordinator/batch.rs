@@ -192,7 +192,7 @@ impl Batch {
             self.cut(ran, queue);
         } else if std::mem::take(&mut self.is_open) {
             // The first holds have waited for the last batch to finish, whose clients are back by now.
-            queue.admit(around, &mut self.members);
+            queue.admit(around, &mut self.members, out);
         } else {
             self.begin_pass(around, out);
         }
@@ -380,9 +380,6 @@ impl Batch {
     pub(super) fn tick(&mut self, around: &Surroundings<'_>, out: &mut Outbox) {
         if self.is_deciding() {
             return;
-        }
-        for member in self.members.iter_mut().filter(|member| member.is_late(around, 2)) {
-            member.answer(Outcome::Late { silent: None }, out);
         }
         // A script may loop for ever on a wrong guess.
         if let Phase::Running { signals, had_missed } = &mut self.phase

@@ -11,8 +11,8 @@ use quorate_storage::ShardId;
 use super::pass::Pass;
 use crate::api::{ClientRequest, ReadFrom, RequestId, RouteMode, Target};
 use crate::model::redis::pubsub::PubSub;
-use crate::pending::deadlines::Deadlines;
 use crate::pending::waiters::Waiter;
+use crate::pending::waiting::Timeouts;
 use crate::time::Times;
 
 /// The ids of its requests, and their streams.
@@ -24,10 +24,9 @@ pub(super) const BACKGROUND_MS: u32 = 1_000;
 /// The store of the replica that leads.
 pub(crate) struct Surroundings<'a> {
     pub(crate) times: Times,
-    pub(crate) tick_us: u64,
+    pub(crate) timeouts: Timeouts,
     pub(crate) election_us: u64,
     pub(crate) cluster_version: u16,
-    pub(crate) deadlines: &'a Deadlines,
     pub(crate) pubsub: &'a PubSub,
     /// Whether the replica has applied its whole log, which ends with an entry of its own, and the messages in it have their
     /// receipts (E12).

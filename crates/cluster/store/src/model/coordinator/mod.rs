@@ -21,7 +21,7 @@ pub(crate) mod queue;
 mod read_ahead;
 
 use quorate_model_common::Space;
-use quorate_proto::{Answer, BatchId, Decide, Outcome, UnknownReason};
+use quorate_proto::{Answer, BatchId, Decide};
 use quorate_raft::Term;
 use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
@@ -34,6 +34,7 @@ use self::queue::{Member, Queue};
 use self::read_ahead::ReadAhead;
 use crate::api::{ClientOutcome, RequestId};
 use crate::pending::search::Searcher;
+use crate::pending::waiting::{Interruption, Progress, Timeouts};
 use crate::time::Times;
 
 /// Each worker has one, which is idle unless a replica of that worker leads the coordinator's shard.
@@ -73,33 +74,17 @@ impl Coordinator {
         self.decisions.applied(decide);
     }
 
-    /// Answers the transactions whose deadline has passed. The rest of a tick's work is left to the next step.
-    pub(crate) fn tick(&mut self, has_passed: impl Fn(u64) -> bool) {
-        if let Some(batch) = &mut self.batch {
-            let outcome = if batch.is_deciding() {
-                Outcome::Unknown(UnknownReason::Timeout)
-            } else {
-                Outcome::Late { silent: None }
-            };
-            for member in batch
-                .members
-                .iter_mut()
-                .filter(|member| has_passed(member.deadline_us))
-            {
-                member.answer(outcome.clone(), &mut self.out);
-            }
-        }
-        self.queue.waiting.retain_mut(|member| {
-            if has_passed(member.deadline_us) {
+    /// Answers the transactions that have timed out. The rest of a tick's work is left to the next step.
+    pub(crate) fn tick(&mut self, timeouts: Timeouts) {
+        for (member, progress) in members(&mut self.batch, &mut self.queue) {
+            if member.has_expired(progress, timeouts) {
                 member.answer(
-                    Outcome::Late {
-                        silent: member.waits_for,
-                    },
+                    Interruption::Timeout(member.waits_for).outcome(progress),
                     &mut self.out,
                 );
             }
-            !member.is_answered()
-        });
+        }
+        self.queue.waiting.retain(|member| !member.is_answered());
         self.has_ticked = self.leads.is_some();
         self.is_due |= self.has_ticked;
     }
@@ -109,7 +94,7 @@ impl Coordinator {
         if self.leads == leads {
             return;
         }
-        self.send_all_back(UnknownReason::LeaderChanged);
+        self.interrupt(Interruption::LostLeadership(None));
         if let Some(batch) = self.batch.take().filter(|batch| !batch.is_deciding()) {
             batch.abort(&mut self.out);
         }
@@ -123,22 +108,12 @@ impl Coordinator {
         };
     }
 
-    /// Answers all transactions with what is known of them. A batch that is not being decided is dropped for that.
-    pub(crate) fn send_all_back(&mut self, reason: UnknownReason) {
-        let elsewhere = Outcome::NotLeader { leader: None };
-        if let Some(batch) = &mut self.batch {
-            let outcome = if batch.is_deciding() {
-                Outcome::Unknown(reason)
-            } else {
-                elsewhere.clone()
-            };
-            for member in &mut batch.members {
-                member.answer(outcome.clone(), &mut self.out);
-            }
+    /// Ends the waits of all transactions. A batch that is not being decided is dropped for that.
+    pub(crate) fn interrupt(&mut self, cause: Interruption) {
+        for (member, progress) in members(&mut self.batch, &mut self.queue) {
+            member.answer(cause.outcome(progress), &mut self.out);
         }
-        for mut member in self.queue.waiting.drain(..) {
-            member.answer(elsewhere.clone(), &mut self.out);
-        }
+        self.queue.waiting.clear();
     }
 
     pub(crate) fn take(&mut self, member: Member) {
@@ -231,7 +206,7 @@ impl Coordinator {
         let may_begin = self.decisions.are_loaded && !self.is_paused && !around.is_handing_over;
         let (coordinator, term) = self.leads.filter(|_| may_begin)?;
         let mut members = Vec::new();
-        self.queue.admit(around, &mut members);
+        self.queue.admit(around, &mut members, &mut self.out);
         members.first()?;
         self.batches += 1;
         let id = BatchId {
@@ -271,4 +246,25 @@ impl Coordinator {
     pub(crate) fn output(&mut self) -> &mut Output {
         &mut self.out.output
     }
+}
+
+/// All transactions, in the batch and in the queue. Those of a batch count as proposed once its decision is.
+fn members<'a>(
+    batch: &'a mut Option<Batch>,
+    queue: &'a mut Queue,
+) -> impl Iterator<Item = (&'a mut Member, Progress)> {
+    let in_batch = batch.iter_mut().flat_map(|batch| {
+        let progress = if batch.is_deciding() {
+            Progress::Proposed
+        } else {
+            Progress::NotProposed
+        };
+        batch.members.iter_mut().map(move |member| (member, progress))
+    });
+    in_batch.chain(
+        queue
+            .waiting
+            .iter_mut()
+            .map(|member| (member, Progress::NotProposed)),
+    )
 }

@@ -10,6 +10,7 @@ use quorate_storage::{ShardId, StoreId};
 
 use super::io::{BACKGROUND_MS, Outbox, Purpose, Surroundings};
 use crate::pending::waiters::Waiter;
+use crate::pending::waiting::{Interruption, Progress, Timeouts};
 
 /// A batch takes no further transaction once it has so many, or once they are known to need so much.
 const MEMBERS_MAX: usize = 256;
@@ -23,7 +24,7 @@ pub(crate) struct Member {
     /// Its connection: the store that has forwarded it, and the stream there.
     origin: (Option<StoreId>, u64),
     since_us: u64,
-    pub(super) deadline_us: u64,
+    deadline_us: u64,
     /// How long a read's answer may be.
     bytes_max: Option<u32>,
     /// What its batch has yet to fetch for it.
@@ -100,14 +101,18 @@ impl Member {
         self.waiter.is_none()
     }
 
-    /// Whether its deadline is at most so many ticks away. A refusal is early, so that it still reaches the client's store.
-    pub(super) fn is_late(&self, around: &Surroundings<'_>, ticks: u64) -> bool {
-        let tick_us = around
-            .tick_us
-            .min(self.deadline_us.saturating_sub(self.since_us) / 8);
-        around
-            .deadlines
-            .is_late(self.deadline_us, around.times.mono_us + ticks * tick_us)
+    pub(super) fn has_expired(&self, progress: Progress, timeouts: Timeouts) -> bool {
+        match progress {
+            Progress::NotProposed => timeouts.has_expired(self.since_us, self.deadline_us),
+            Progress::Proposed => timeouts.has_passed(self.deadline_us),
+        }
+    }
+
+    fn time_out(&mut self, out: &mut Outbox) {
+        self.answer(
+            Interruption::Timeout(self.waits_for).outcome(Progress::NotProposed),
+            out,
+        );
     }
 }
 
@@ -125,7 +130,7 @@ impl Queue {
     }
 
     /// Moves the transactions that can run now to a batch.
-    pub(super) fn admit(&mut self, around: &Surroundings<'_>, members: &mut Vec<Member>) {
+    pub(super) fn admit(&mut self, around: &Surroundings<'_>, members: &mut Vec<Member>, out: &mut Outbox) {
         let mut identities =
             BTreeSet::from_iter(members.iter().filter_map(|member| member.transaction.identity()));
         let (mut aside, mut blocked, mut needs) = (Vec::new(), BTreeSet::new(), 0);
@@ -139,7 +144,10 @@ impl Queue {
                 && self.has_its_shards(around, &mut next)
                 // C10: a repeat waits for a later batch, which finds the answer.
                 && next.transaction.identity().is_none_or(|identity| identities.insert(identity));
-            if may_run {
+            if may_run && around.timeouts.expires_soon(next.since_us, next.deadline_us) {
+                // Admission control: if it timed out in the batch, all transactions of the batch would have to run again.
+                next.time_out(out);
+            } else if may_run {
                 needs += next.needs.len();
                 members.push(next);
             } else {
@@ -171,14 +179,15 @@ impl Queue {
         }
     }
 
-    /// Refuses what has waited too long, and probes the silent shards.
+    /// Refuses the transactions whose shard has been without a leader for too long, and probes the silent shards.
     pub(super) fn tick(&mut self, around: &Surroundings<'_>, out: &mut Outbox) {
         self.waiting.retain_mut(|member| {
-            let silent = member.waits_for;
-            let is_hopeless = silent.and_then(|shard| (around.outage)(shard, member.since_us)) == Some(true);
-            // Earlier than in a batch, which it would take along.
-            if is_hopeless || member.is_late(around, 4) {
-                member.answer(Outcome::Late { silent }, out);
+            if member
+                .waits_for
+                .and_then(|shard| (around.outage)(shard, member.since_us))
+                == Some(true)
+            {
+                member.time_out(out);
             }
             !member.is_answered()
         });

@@ -108,9 +108,13 @@ impl Redis {
             Note::SweptKeys => self.expiry.is_sweeping = false,
             Note::SweptElements => self.expiry.is_sweeping_elements = false,
             Note::SweptDatabases => self.expiry.is_sweeping_databases = false,
-            Note::Answered(seed) => self.waits.applied(seed),
-            Note::Hidden(hidden) if !self.watches.is_empty() => self.watches.note_hidden(hidden),
-            Note::Before(before) if !self.watches.is_empty() => self.watches.note_before(before),
+            Note::Answered(seed) => self.sequencer.waits.applied(seed),
+            Note::Hidden(hidden) if !self.sequencer.watches.is_empty() => {
+                self.sequencer.watches.note_hidden(hidden)
+            }
+            Note::Before(before) if !self.sequencer.watches.is_empty() => {
+                self.sequencer.watches.note_before(before)
+            }
             Note::Counted(term, counts) if leads && term == shard.raft.term() => outbox.led_counts += counts,
             Note::Published(entry, publications) => outbox.add(
                 shard.descriptor.shard,
@@ -130,7 +134,7 @@ impl Redis {
 
     #[inline]
     pub(crate) fn lookups(&self, descriptor: &Descriptor, notes: &[Note]) -> Option<Lookups> {
-        if !self.watches.needs_lookups() {
+        if !self.sequencer.watches.needs_lookups() {
             return None;
         }
         let swapped = notes.iter().try_fold(0, |swapped, note| match note {
@@ -138,7 +142,7 @@ impl Redis {
             Note::Hidden(Hidden::Swapped(databases)) => Some(swapped | databases),
             _ => Some(swapped),
         })?;
-        Some(self.watches.lookups(descriptor.sessions, swapped))
+        Some(self.sequencer.watches.lookups(descriptor.sessions, swapped))
     }
 
     /// A3: this goes by the watches and waits of now, some of which may have begun while the job ran.
@@ -151,8 +155,8 @@ impl Redis {
         if !summary.has_all_marks() {
             self.expiry.frontiers = Frontiers::default();
         }
-        summary.pick(self.watches.names());
-        summary.pick(self.waits.names());
+        summary.pick(self.sequencer.watches.names());
+        summary.pick(self.sequencer.waits.names());
         self.note_changes(descriptor, &Changes::new(&summary.rows, has_flushed))
     }
 
@@ -169,12 +173,14 @@ impl Redis {
                 .min(kv::earliest_deadline(changes.rows).unwrap_or(0));
         }
         self.expiry.frontiers.note(changes.rows);
-        self.looks.note(changes);
-        if !self.watches.is_empty() {
-            self.watches.applied(descriptor.sessions, changes.rows)?;
+        self.sequencer.looks.note(changes);
+        if !self.sequencer.watches.is_empty() {
+            self.sequencer
+                .watches
+                .applied(descriptor.sessions, changes.rows)?;
         }
-        if !self.waits.is_empty() {
-            self.waits.note(changes.rows, changes.has_flushed);
+        if !self.sequencer.waits.is_empty() {
+            self.sequencer.waits.note(changes.rows, changes.has_flushed);
         }
         Ok(())
     }

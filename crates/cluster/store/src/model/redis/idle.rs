@@ -1,4 +1,4 @@
-//! Whether Redis's model lets its shard sleep, and until when (Z1, Z4).
+//! Until when Redis's model lets its shard hibernate (Z4).
 
 use quorate_model_redis as kv;
 
@@ -6,11 +6,6 @@ use super::Redis;
 use crate::model::context::ShardState;
 
 impl Redis {
-    /// Whether it keeps nothing that ticks have to end or to bound.
-    pub(crate) fn is_idle(&self) -> bool {
-        !self.holds_any() && !self.has_waits() && self.watches.is_empty()
-    }
-
     /// The earliest deadline of a key or a field, by the leader's last searches; `None` while it has background work.
     pub(crate) fn next_sweep_ms(&self, shard: &ShardState<'_>) -> Option<u64> {
         if !self.counting.is_complete {

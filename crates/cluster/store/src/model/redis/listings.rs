@@ -106,7 +106,7 @@ impl Listings {
         let kept = match self.together.entry((term, number)) {
             Entry::Occupied(kept) => kept.into_mut(),
             Entry::Vacant(_) if page.from != ScanPosition::default() => return Served::answer(Answer::Nil),
-            Entry::Vacant(_) if is_full => return Served::Elsewhere,
+            Entry::Vacant(_) if is_full => return Served::ELSEWHERE,
             Entry::Vacant(place) => place.insert(Kept {
                 view: engine.snapshot(),
                 state,

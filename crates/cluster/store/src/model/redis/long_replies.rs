@@ -53,7 +53,7 @@ impl LongReplies {
     ) -> Served {
         let bytes = part.tokens.as_bytes().len() as u32;
         if read.bytes_max.is_some_and(|max| bytes > max) {
-            return Served::TooLong(bytes);
+            return Served::Done(Outcome::TooLong(bytes));
         }
         let Some(at) = part.next else {
             *counts += part.counts;

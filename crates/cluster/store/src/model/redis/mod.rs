@@ -6,14 +6,15 @@
 //! | `reads`, `key_reads`, `long_replies` | answer reads: at once, in parts, or for a backup |
 //! | `sweeps`, `expiry` | remove what has expired or was deleted (rules T) |
 //! | `conversion` | gives large keys of older versions their new forms |
-//! | `queue`, `holding` | hold requests back while scripts run (rules X) |
+//! | `sequencer` | concurrency control at the leader: which requests wait, and for what |
+//! | `queue` | the requests that wait behind scripts (rules X) |
 //! | `rounds`, `round` | have scripts run |
 //! | `waits`, `waking`, `trial`, `promises` | blocked clients, at the leader (rules W) |
 //! | `blocked` | a blocked client, at its own node |
 //! | `watching` | the keys that clients watch (rules V) |
 //! | `pubsub`, `audience` | messages and changed keys, and who listens to them (rules E) |
 //! | `participant` | holds slots for transactions over shards, and commits them (rules C) |
-//! | `idle` | whether the shard may sleep, and until when (rules Z) |
+//! | `idle` | until when the shard may hibernate (rules Z) |
 //! | `counting` | has the keys counted for the first time |
 //! | `size_scan` | finds the slot at which to split |
 
@@ -24,7 +25,6 @@ mod chains;
 mod conversion;
 mod counting;
 mod expiry;
-mod holding;
 mod idle;
 mod key_reads;
 pub(super) mod listings;
@@ -37,6 +37,7 @@ mod queue;
 mod reads;
 pub(super) mod round;
 mod rounds;
+pub(super) mod sequencer;
 pub(super) mod size_scan;
 pub(super) mod summary;
 mod sweeps;
@@ -49,21 +50,16 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_model_common::{Space, Txn};
-use quorate_model_redis::watches::Watches;
 use quorate_model_redis::{Generations, key_stats};
 use quorate_proto::EntryMark;
-use quorate_raft::{Index, Term};
+use quorate_raft::Index;
 use quorate_storage::engine::EngineError;
 
-use self::chains::BrokenChains;
 use self::conversion::Conversion;
 use self::counting::Counting;
 use self::expiry::Expiry;
-use self::participant::holds::SlotLocks;
-use self::participant::looks::Looks;
 use self::pubsub::unknown_through;
-use self::queue::Queue;
-use self::waits::Waits;
+use self::sequencer::Sequencer;
 use crate::records::descriptor::{Applied, Descriptor};
 
 pub(crate) struct Redis {
@@ -71,15 +67,8 @@ pub(crate) struct Redis {
     expiry: Expiry,
     conversion: Conversion,
     removals: Removals,
-    queue: Queue,
-    broken_chains: BrokenChains,
-    pub(super) holds: SlotLocks,
-    looks: Looks,
     counting: Counting,
-    waits: Waits,
-    watches: Watches,
-    /// The term in which it led when `watches` was begun.
-    watches_term: Option<Term>,
+    pub(super) sequencer: Sequencer,
     /// No applied entry behind this one has published anything.
     last_published: EntryMark,
 }
@@ -98,14 +87,8 @@ impl Redis {
             generations: Generations::new(descriptor.sessions),
             conversion: Conversion::default(),
             removals: Removals::default(),
-            queue: Queue::default(),
-            broken_chains: BrokenChains::default(),
-            holds: SlotLocks::default(),
-            looks: Looks::default(),
             counting: Counting::default(),
-            waits: Waits::default(),
-            watches: Watches::default(),
-            watches_term: None,
+            sequencer: Sequencer::default(),
             last_published: unknown_through(applied),
             expiry: Expiry::default(),
         }
@@ -129,28 +112,23 @@ impl Redis {
         self.last_published
     }
 
-    pub(super) fn split_off(
-        &mut self,
-        txn: &mut Txn<'_>,
-        parent: &Descriptor,
-        child: &Descriptor,
-    ) -> Result<(), EngineError> {
-        self.generations.copy_to(txn, child.sessions)?;
-        if child.span.as_unsplittable().is_none() {
-            key_stats::split(txn, parent.spaces(), child.sessions, child.span.first_slot())?;
-        }
-        Ok(())
-    }
-
     pub(super) fn proposals_failed(&mut self) {
         self.expiry.proposals_failed();
         self.counting = Counting::default();
         self.removals.keys.clear();
         self.conversion = Conversion::default();
     }
+}
 
-    pub(super) fn free_buffers(&mut self) {
-        self.queue.writes.shrink_to_fit();
-        self.queue.reads.shrink_to_fit();
+/// Gives the new shard of a split its count of generations and its key statistics.
+pub(super) fn split_off(
+    txn: &mut Txn<'_>,
+    parent: &Descriptor,
+    child: &Descriptor,
+) -> Result<(), EngineError> {
+    Generations::new(parent.sessions).copy_to(txn, child.sessions)?;
+    if child.span.as_unsplittable().is_none() {
+        key_stats::split(txn, parent.spaces(), child.sessions, child.span.first_slot())?;
     }
+    Ok(())
 }

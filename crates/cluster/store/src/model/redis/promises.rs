@@ -1,6 +1,6 @@
 //! The clients that a leader has woken, until their pops are applied (rules W).
 //!
-//! They are woken together, and their pops come in any order. Each is held until those that were promised something before it
+//! They are woken together, and their pops come in any order. Each waits until those that were promised something before it
 //! on the same keys have come. Otherwise one that takes several elements could take those of the others.
 
 use std::collections::BTreeSet;
@@ -12,6 +12,7 @@ use quorate_proto::Wait;
 use quorate_storage::StoreId;
 
 use crate::pending::waiters::QueuedWrite;
+use crate::pending::waiting::Timeouts;
 
 /// The waits on a key of a database form a line.
 pub(super) type Line = (Bytes, u8);
@@ -32,7 +33,7 @@ pub(super) struct Promise {
 #[derive(Debug)]
 enum Pop {
     Awaited,
-    Held(Box<QueuedWrite>),
+    Waiting(Box<QueuedWrite>),
     Passed,
 }
 
@@ -40,7 +41,7 @@ enum Pop {
 pub(crate) struct Promises {
     /// In the order in which they were given.
     given: Vec<Promise>,
-    /// Pops that were held, and whose promise has ended.
+    /// Pops that have waited, and whose promise has ended.
     freed: Vec<QueuedWrite>,
 }
 
@@ -68,15 +69,15 @@ impl Promises {
         let mut lines = Vec::new();
         for promise in self.given.extract_if(.., |promise| which(promise)) {
             lines.extend(lines_of(&promise.wait));
-            if let Pop::Held(pop) = promise.pop {
+            if let Pop::Waiting(pop) = promise.pop {
                 self.freed.push(*pop);
             }
         }
         lines
     }
 
-    /// Holds a write if it is the pop of a promise. Returns any other.
-    pub(crate) fn hold(&mut self, write: QueuedWrite) -> Option<QueuedWrite> {
+    /// Keeps a write if it is the pop of a promise. Returns any other.
+    pub(crate) fn intercept(&mut self, write: QueuedWrite) -> Option<QueuedWrite> {
         let seed = write.op.commands().map(|(_, run)| run.seed);
         let awaits = |promise: &&mut Promise| {
             Some(promise.wait.run.seed) == seed && matches!(promise.pop, Pop::Awaited)
@@ -84,7 +85,7 @@ impl Promises {
         let Some(promise) = self.given.iter_mut().find(awaits) else {
             return Some(write);
         };
-        promise.pop = Pop::Held(Box::new(write));
+        promise.pop = Pop::Waiting(Box::new(write));
         None
     }
 
@@ -94,37 +95,40 @@ impl Promises {
         let last = self
             .given
             .iter()
-            .rposition(|promise| matches!(promise.pop, Pop::Held(_)));
-        let mut held_up = BTreeSet::new();
+            .rposition(|promise| matches!(promise.pop, Pop::Waiting(_)));
+        let mut taken_lines = BTreeSet::new();
         for promise in self.given.iter_mut().take(last.map_or(0, |last| last + 1)) {
-            let is_first = |wait| lines_of(wait).all(|line| !held_up.contains(&line));
+            let is_first = |wait| lines_of(wait).all(|line| !taken_lines.contains(&line));
             match std::mem::replace(&mut promise.pop, Pop::Passed) {
                 Pop::Passed => {}
-                Pop::Held(pop) if is_first(&promise.wait) => due.push(*pop),
+                Pop::Waiting(pop) if is_first(&promise.wait) => due.push(*pop),
                 pop => {
                     promise.pop = pop;
-                    held_up.extend(lines_of(&promise.wait));
+                    taken_lines.extend(lines_of(&promise.wait));
                 }
             }
         }
         due
     }
 
-    /// Takes out the pops that cannot be held any longer.
-    pub(super) fn take_late(&mut self, is_late: impl Fn(&QueuedWrite) -> bool) -> Vec<QueuedWrite> {
-        let mut late: Vec<_> = self.freed.extract_if(.., |pop| is_late(pop)).collect();
+    /// Takes out the pops that have timed out. Their clients keep their promises, and may send another pop.
+    pub(super) fn take_expired(&mut self, timeouts: Timeouts) -> impl Iterator<Item = QueuedWrite> + use<> {
+        let mut expired: Vec<_> = self
+            .freed
+            .extract_if(.., |pop| pop.has_expired(timeouts))
+            .collect();
         for promise in &mut self.given {
             match std::mem::replace(&mut promise.pop, Pop::Awaited) {
-                Pop::Held(pop) if is_late(&pop) => late.push(*pop),
+                Pop::Waiting(pop) if pop.has_expired(timeouts) => expired.push(*pop),
                 pop => promise.pop = pop,
             }
         }
-        late
+        expired.into_iter()
     }
 
-    /// Ends all promises, and takes out the pops that are held.
-    pub(super) fn take_all(&mut self) -> Vec<QueuedWrite> {
+    /// Ends all promises, and takes out the pops that wait.
+    pub(super) fn take_all(&mut self) -> impl Iterator<Item = QueuedWrite> + use<> {
         self.end(|_| true);
-        std::mem::take(&mut self.freed)
+        std::mem::take(&mut self.freed).into_iter()
     }
 }

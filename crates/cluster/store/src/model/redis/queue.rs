@@ -1,16 +1,17 @@
-//! What a leader holds back while scripts run, or wait for their turn (rules X).
+//! The sequencer's main queue: the scripts that run or are next, and the requests after them (rules X).
 //!
 //! A script must see the state behind all entries before its own. So nothing is proposed between the moment at which its
 //! view is taken and its entry. A transaction with a watch waits here too, until it can be judged (V2).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use quorate_raft::{Index, Term};
 
 use crate::pending::waiters::{PendingRead, QueuedWrite};
+use crate::pending::waiting::{Timeouts, Waiting};
 use crate::time::Times;
 
 /// A round that the driver runs.
@@ -46,27 +47,81 @@ impl Queue {
         !self.writes.is_empty() || self.running.is_some()
     }
 
-    /// Whether a read must go behind others, if it must not overtake.
+    /// Whether no request waits and no round runs.
     #[inline]
-    pub(crate) fn holds_any(&self) -> bool {
-        self.is_busy() || !self.reads.is_empty()
+    pub(super) fn is_empty(&self) -> bool {
+        !self.is_busy() && self.reads.is_empty()
     }
 
-    pub(crate) fn hold_write(&mut self, write: QueuedWrite) {
-        self.writes.push_back(write);
-        self.came += 1;
+    pub(super) fn push(&mut self, request: Waiting) {
+        match request {
+            Waiting::Read(read) => self.reads.push_back((self.came, read)),
+            Waiting::Write(write) => {
+                self.writes.push_back(write);
+                self.came += 1;
+            }
+        }
     }
 
-    pub(crate) fn hold_read(&mut self, read: PendingRead) {
-        self.reads.push_back((self.came, read));
+    /// Takes out the requests that have timed out, also from the running round.
+    pub(super) fn take_expired(&mut self, timeouts: Timeouts) -> Vec<Waiting> {
+        let has_expired = |queued: &QueuedWrite| queued.has_expired(timeouts);
+        if let Some(round) = &mut self.running
+            && let Some(first) = round.writes.iter().position(has_expired)
+        {
+            // The effects of the later writes may depend on it, so they run again.
+            for queued in round.writes.drain(first..).rev() {
+                self.writes.push_front(queued);
+            }
+            if let Some(round) = self.running.take_if(|round| round.writes.is_empty()) {
+                round.is_killed.store(true, Ordering::Relaxed);
+            }
+        }
+        let writes = extract(&mut self.writes, has_expired);
+        if !writes.is_empty() {
+            // The count of writes that have left is off now, so the reads wait for every write that remains.
+            self.reads.iter_mut().for_each(|(after, _)| *after = self.came);
+        }
+        let reads = extract(&mut self.reads, |(_, read)| read.has_expired(timeouts));
+        in_order(writes, reads).collect()
+    }
+
+    /// Takes out all requests, and stops the running round.
+    pub(super) fn take_all(&mut self) -> impl Iterator<Item = Waiting> + use<> {
+        let Self {
+            running,
+            writes,
+            reads,
+            ..
+        } = std::mem::take(self);
+        let running = running.map_or(Vec::new(), |round| {
+            round.is_killed.store(true, Ordering::Relaxed);
+            round.writes
+        });
+        in_order(running.into_iter().chain(writes), reads)
     }
 
     /// Takes out the next read, if all writes before it have left.
     pub(crate) fn next_read(&mut self) -> Option<PendingRead> {
-        let held = self.writes.len() + self.running.as_ref().map_or(0, |round| round.writes.len());
-        if self.reads.front()?.0 > self.came - held as u64 {
+        let queued = self.writes.len() + self.running.as_ref().map_or(0, |round| round.writes.len());
+        if self.reads.front()?.0 > self.came - queued as u64 {
             return None;
         }
         self.reads.pop_front().map(|(_, read)| read)
     }
+}
+
+fn extract<T>(from: &mut VecDeque<T>, which: impl Fn(&T) -> bool) -> Vec<T> {
+    let mut rest = Vec::from(std::mem::take(from));
+    let taken = rest.extract_if(.., |item| which(item)).collect();
+    *from = rest.into();
+    taken
+}
+
+fn in_order(
+    writes: impl IntoIterator<Item = QueuedWrite>,
+    reads: impl IntoIterator<Item = (u64, PendingRead)>,
+) -> impl Iterator<Item = Waiting> {
+    let reads = reads.into_iter().map(|(_, read)| Waiting::Read(read));
+    writes.into_iter().map(Waiting::Write).chain(reads)
 }

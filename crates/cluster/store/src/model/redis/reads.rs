@@ -45,7 +45,7 @@ impl Redis {
             | Query::Leave { .. }
             | Query::KillScript
             | Query::Release(_) => {
-                return Ok(Served::Adopted);
+                return Ok(Served::ForSequencer);
             }
             Query::Rest(rest) => return Ok(context.services.long_replies.go_on(rest, now_us)),
             Query::Listing { number, ref page } => {
@@ -56,9 +56,19 @@ impl Redis {
                 return Ok(listings.page(engine, (spaces, time), part, page, now_us));
             }
             Query::Backup(query) => return Ok(serve_backup(context, time, query)),
-            Query::LockSlots(ref hold) => return Ok(self.serve_hold(context, time, hold, read.deadline_us)),
+            Query::LockSlots(ref hold) => {
+                return Ok(self.sequencer.serve_hold(
+                    context,
+                    time,
+                    hold,
+                    read.deadline_us,
+                    &self.generations,
+                ));
+            }
             Query::OptimisticRead(ref look) => return Ok(self.serve_look(context, time, read, look)),
-            Query::ValidateRead(ref look) => return Ok(Served::answer(self.looks.second(shard, look))),
+            Query::ValidateRead(ref look) => {
+                return Ok(Served::answer(self.sequencer.looks.second(shard, look)));
+            }
             Query::Run(_) | Query::RunIn(_) => {
                 if let Some(part) = contain(|| kv::part(view, spaces, time, &read.query, None))? {
                     let first = (part, || -> Snapshot { engine.snapshot() });
@@ -79,7 +89,7 @@ impl Redis {
                     if part.is_some() {
                         go_on_at(descriptor.span.slots().end, &mut answer);
                     }
-                    let answer = self.mark_watched(shard, times, &read.query, answer);
+                    let answer = self.sequencer.mark_watched(shard, times, &read.query, answer);
                     context.services.answer_within(answer, counts, read.bytes_max)
                 }
                 Read::ExpiredByWall { database, key } => {
@@ -90,6 +100,7 @@ impl Redis {
     }
 
     /// The same for a job, of the reads that `serve` does by itself.
+    #[cold]
     pub(crate) fn reading(&mut self, context: &Context<'_>, read: &PendingRead) -> Box<Reading> {
         let (shard, descriptor) = (&context.shard, context.shard.descriptor);
         let (spaces, time) = (descriptor.spaces(), time_of(context, read));
@@ -98,7 +109,8 @@ impl Redis {
         let query = part.unwrap_or_else(|| read.query.clone());
         // V2: a write behind the view is a change, although the client has no answer yet.
         let marks = watches::asked(&query).map(|asked| {
-            self.own_watches(shard)
+            self.sequencer
+                .own_watches(shard)
                 .begin(asked, origin_of(shard, context.times))
         });
         Reading::now(context.engine, move |view| {
@@ -150,7 +162,7 @@ impl Redis {
                 return replies.begin(first, state, (read, shard.descriptor), now_us, counts);
             }
             (Step::Watched(answer, marks), _, Some(asked)) => {
-                self.own_watches(shard).complete(asked, &answer, &marks)
+                self.sequencer.own_watches(shard).complete(asked, &answer, &marks)
             }
             (Step::Next(answer), Query::Rest(rest), _) => {
                 context.services.long_replies.part_read(*rest, &answer);
@@ -160,7 +172,7 @@ impl Redis {
                 let part = (*number, shard.descriptor.shard, shard.raft.term());
                 context.services.listings.page_read(part, page, answer)
             }
-            (Step::Next(answer), Query::LockSlots(hold), _) => self.fetched(context, hold, answer),
+            (Step::Next(answer), Query::LockSlots(hold), _) => self.sequencer.fetched(context, hold, answer),
             (_, query, _) => unreachable!("{query:?} has no such step"),
         })
     }
@@ -176,10 +188,10 @@ impl Redis {
         let shard = &context.shard;
         // A read of one slot that came before the hold may show the state before the batch. This one could show it beside
         // later writes on other slots.
-        if self.holds.is_ahead_of(&read.query, shard.applied.index) {
+        if self.sequencer.locks.is_ahead_of(&read.query, shard.applied.index) {
             return Served::Behind(None);
         }
-        Served::Reading(self.looks.first(context.engine, shard, time, look))
+        Served::Reading(self.sequencer.looks.first(context.engine, shard, time, look))
     }
 
     /// T2: the key has expired by the wall clock and still exists. It is removed through the log, so that no later read can
@@ -188,11 +200,11 @@ impl Redis {
     fn remove_expired(&mut self, shard: &ShardState<'_>, query: &Query, expired: (u8, Bytes)) -> Served {
         let applied = shard.applied.index;
         // X2, C1: a script or a batch may have found the key alive.
-        if self.queue.running.is_some() || self.holds.is_ahead_of(query, applied) {
+        if self.sequencer.queue.running.is_some() || self.sequencer.locks.is_ahead_of(query, applied) {
             return Served::Behind(Some(Box::new(kv::removal_of(expired.0, expired.1))));
         }
         if !shard.serves() {
-            return Served::Elsewhere;
+            return Served::ELSEWHERE;
         }
         if self.removals.until <= applied {
             self.removals.keys.clear();
@@ -204,12 +216,8 @@ impl Redis {
         let index = shard.last_taken().next();
         self.removals.keys.insert(expired, index);
         self.removals.until = index;
-        self.holds.note_removal(&removal, index);
+        self.sequencer.locks.note_removal(&removal, index);
         Served::After(index, Some(Box::new(removal)))
-    }
-
-    pub(crate) fn reads_abandoned(&mut self) {
-        self.removals.keys.clear();
     }
 }
 

@@ -5,14 +5,15 @@ use std::sync::atomic::Ordering;
 
 use quorate_model_redis as kv;
 use quorate_model_redis::scripts::scripted;
-use quorate_proto::{Answer, Op};
+use quorate_proto::{Answer, Op, Outcome};
 use quorate_storage::engine::EngineError;
 
-use super::Redis;
 use super::queue::Running;
 use super::round::{Round, Rounded};
+use super::sequencer::Sequencer;
 use crate::model::context::{Context, ShardState};
 use crate::model::verdicts::{Proposals, Released};
+use crate::pending::search::Searcher;
 use crate::pending::waiters::QueuedWrite;
 use crate::time::Times;
 
@@ -36,23 +37,42 @@ fn belongs_to(shard: &ShardState<'_>, op: &Op) -> bool {
             .is_none()
 }
 
-impl Redis {
-    /// Takes out what is first in the queue, if it can go now.
+impl Sequencer {
+    /// Moves the requests whose locks or reservations allow it to the main queue. Called once in a turn, before
+    /// [`Sequencer::release`].
+    pub(crate) fn begin_release(
+        &mut self,
+        searcher: &mut impl Searcher,
+        shard: &ShardState<'_>,
+    ) -> Result<(), EngineError> {
+        self.inherit_holds(searcher, shard)?;
+        self.queue_due_pops();
+        Ok(())
+    }
+
+    /// Takes out the first request of the main queue, if it can go now. A split waits, with all requests after it, unless
+    /// `may_split` is set.
     pub(crate) fn release(&mut self, shard: &ShardState<'_>, may_split: bool) -> Option<Released> {
         self.follow_finish(shard);
-        if let Some(read) = self.queue.next_read() {
-            return Some(Released::Read(read));
+        loop {
+            if let Some(read) = self.queue.next_read() {
+                return Some(Released::Read(read));
+            }
+            let first = self
+                .queue
+                .writes
+                .front()
+                .filter(|_| self.queue.running.is_none())?;
+            if !self.broken_chains.has(&first.op) {
+                break;
+            }
+            // Q3: it follows a script that needs the coordinator, and must not overtake that one.
+            let left = self.queue.writes.pop_front()?;
+            self.output.answers.push((left.write.waiter, Outcome::LeavesSlot));
         }
-        let first = self
-            .queue
-            .writes
-            .front()
-            .filter(|_| self.queue.running.is_none())?;
+        let first = self.queue.writes.front()?;
         if matches!(first.op, Op::Split(_)) && !may_split {
             return None;
-        }
-        if self.broken_chains.has(&first.op) {
-            return self.queue.writes.pop_front().map(Released::Left);
         }
         let is_here = belongs_to(shard, &first.op);
         let has_script = scripted(&first.op).is_some();
@@ -73,6 +93,7 @@ impl Redis {
         Some(self.let_go(shard, queued))
     }
 
+    /// Returns the work for the driver, after [`Released::Round`]. No other round of this process may have the `number`.
     pub(crate) fn begin_round(&mut self, context: &Context<'_>, number: u64, cluster_version: u16) -> Round {
         let (shard, times, pubsub) = (&context.shard, context.times, &context.services.pubsub);
         let fits = |queued: &&QueuedWrite| fits_round(&queued.op) && belongs_to(shard, &queued.op);
@@ -115,6 +136,7 @@ impl Redis {
         round
     }
 
+    /// Takes the result of a round. Returns the writes to propose, or `None` if the round was given up meanwhile.
     pub(crate) fn round_ended(
         &mut self,
         shard: &ShardState<'_>,
@@ -133,7 +155,6 @@ impl Redis {
             writes: Vec::with_capacity(effects.len()),
             // Its write may have been sent back as late.
             last: rounded.last.filter(|_| effects.len() <= round.writes.len()),
-            left: None,
         };
         let mut writes = round.writes.into_iter();
         for ((ran, verdicts), mut queued) in effects.into_iter().zip(round.verdicts).zip(&mut writes) {
@@ -143,8 +164,12 @@ impl Redis {
             }
             proposals.writes.push(queued);
         }
-        if is_valid && rounded.next_leaves {
-            proposals.left = writes.next().inspect(|left| self.broken_chains.add(&left.op));
+        if is_valid
+            && rounded.next_leaves
+            && let Some(left) = writes.next()
+        {
+            self.broken_chains.add(&left.op);
+            self.output.answers.push((left.write.waiter, Outcome::LeavesSlot));
         }
         writes
             .rev()

@@ -31,16 +31,20 @@ impl Redis {
         shard: &ShardState<'_>,
         tick: Tick,
     ) -> Result<Vec<Op>, EngineError> {
-        let mut sweeps = self
-            .conversion
-            .next(&mut self.generations, &self.holds, searcher, shard, tick)?;
+        let mut sweeps = self.conversion.next(
+            &mut self.generations,
+            &self.sequencer.locks,
+            searcher,
+            shard,
+            tick,
+        )?;
         let goes_on = self.expiry.has_backlog || self.expiry.search.is_under_way();
         if (tick.number.is_multiple_of(SWEEP_TICKS) || goes_on) && !self.expiry.is_sweeping {
             sweeps.extend(self.sweep_keys(searcher, shard, tick.steady_ms)?);
         }
         for sweep in self.sweep_rows(searcher, shard, tick)? {
             match sweep {
-                Op::SweepElements { slot, .. } if self.holds.is_stalled(slot) => continue,
+                Op::SweepElements { slot, .. } if self.sequencer.locks.is_stalled(slot) => continue,
                 Op::SweepElements { .. } => self.expiry.is_sweeping_elements = true,
                 _ => self.expiry.is_sweeping_databases = true,
             }
@@ -113,7 +117,7 @@ impl Redis {
         self.expiry.swept_through = found.more.take().filter(|_| goes_on);
         found.reach(then.until_ms);
         let mut due = found.entries;
-        due.retain(|(_, key)| !self.holds.is_stalled(kv::slot_of(key)));
+        due.retain(|(_, key)| !self.sequencer.locks.is_stalled(kv::slot_of(key)));
         self.expiry.is_sweeping = !due.is_empty();
         Ok(self.expiry.is_sweeping.then_some(Op::Sweep { due }))
     }

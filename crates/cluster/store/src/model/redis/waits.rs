@@ -19,10 +19,11 @@ use super::promises::{Line, Promise, Promises, lines_of};
 use super::trial::{Tried, Turn, Untried};
 use crate::pending::search::Search;
 use crate::pending::waiters::{PendingRead, Waiter};
+use crate::pending::waiting::Timeouts;
 use crate::time::Times;
 
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct BlockedClient {
     pub(super) wait: Arc<Wait>,
     pub(super) read: PendingRead,
 }
@@ -37,7 +38,7 @@ pub(super) struct Count {
 
 #[derive(Debug, Default)]
 pub(crate) struct Waits {
-    pub(super) held: BTreeMap<Turn, Held>,
+    pub(super) clients: BTreeMap<Turn, BlockedClient>,
     lines: BTreeMap<Line, BTreeSet<Turn>>,
     by_seed: BTreeSet<(u64, Turn)>,
     pub(super) untried: Untried,
@@ -57,7 +58,7 @@ pub(super) fn is_over(read: &PendingRead, times: Times) -> bool {
 impl Waits {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.held.is_empty() && self.promises.is_empty() && self.counts.is_empty()
+        self.clients.is_empty() && self.promises.is_empty() && self.counts.is_empty()
     }
 
     /// The keys that are waited for.
@@ -66,7 +67,7 @@ impl Waits {
     }
 
     /// Keeps a read that asks for `wait`.
-    pub(crate) fn hold(&mut self, wait: Arc<Wait>, read: PendingRead) {
+    pub(crate) fn block(&mut self, wait: Arc<Wait>, read: PendingRead) {
         // It was woken before, and another was faster.
         self.end_promises(|promise| promise.wait.run.seed == wait.run.seed);
         self.came += 1;
@@ -76,7 +77,7 @@ impl Waits {
         }
         self.by_seed.insert((wait.run.seed, turn));
         self.untried.new.insert(turn);
-        self.held.insert(turn, Held { wait, read });
+        self.clients.insert(turn, BlockedClient { wait, read });
     }
 
     /// Keeps a read until `wanted` other replicas have the log up to `index`.
@@ -120,38 +121,53 @@ impl Waits {
     /// Forgets the waits that came from a store whose connection broke. It asks again.
     pub(crate) fn peer_down(&mut self, peer: StoreId) {
         self.end_promises(|promise| promise.store == Some(peer));
-        let is_its = |held: &Held| matches!(held.read.waiter, Waiter::Peer { store, .. } if store == peer);
+        let is_its = |client: &BlockedClient| matches!(client.read.waiter, Waiter::Peer { store, .. } if store == peer);
         for turn in self.turns_where(is_its) {
             self.remove(turn);
         }
     }
 
     /// Takes out all reads, because they are for another leader or another shard now.
-    pub(crate) fn take_all(&mut self) -> Vec<PendingRead> {
+    pub(crate) fn take_all(&mut self) -> impl Iterator<Item = PendingRead> + use<> {
         self.promises.end(|_| true);
         let Self {
-            held,
+            clients,
             counts,
             promises,
             ..
         } = std::mem::take(self);
-        // It may have pops that were held.
+        // Pops may still wait in it.
         self.promises = promises;
-        let held = held.into_values().map(|held| held.read);
-        held.chain(counts.into_iter().map(|count| count.read)).collect()
+        let blocked = clients.into_values().map(|client| client.read);
+        blocked.chain(counts.into_iter().map(|count| count.read))
     }
 
     /// Ends the waits and the promises whose time is over. Returns who is to be answered.
     pub(crate) fn tick(&mut self, times: Times) -> Vec<Waiter> {
         self.end_promises(|promise| promise.until_us <= times.mono_us);
-        let mut over = self.turns_where(|held| is_over(&held.read, times));
+        let mut over = self.turns_where(|client| is_over(&client.read, times));
         over.retain(|turn| !self.untried.new.contains(turn) && !self.new_on_trial.contains(turn));
         self.end(over)
     }
 
+    /// Takes out the waits that have timed out before their first dry run. [`Waits::tick`] cannot give them nil, because
+    /// there may be an element for them.
+    pub(super) fn take_expired(&mut self, timeouts: Timeouts) -> impl Iterator<Item = PendingRead> {
+        let untried = self.untried.new.iter().chain(&self.new_on_trial).copied();
+        let has_expired = |turn: &Turn| {
+            self.clients
+                .get(turn)
+                .is_some_and(|client| client.read.has_expired(timeouts))
+        };
+        let expired = Vec::from_iter(untried.filter(has_expired));
+        expired
+            .into_iter()
+            .filter_map(|turn| Some(self.remove(turn)?.read))
+    }
+
     fn end(&mut self, turns: Vec<Turn>) -> Vec<Waiter> {
         let ended = turns.into_iter().filter_map(|turn| self.remove(turn));
-        ended.map(|held| held.read.waiter).collect()
+        ended.map(|client| client.read.waiter).collect()
     }
 
     fn turns_of(&self, seed: u64) -> Vec<Turn> {
@@ -159,8 +175,8 @@ impl Waits {
         same.map(|(_, turn)| *turn).collect()
     }
 
-    fn turns_where(&self, which: impl Fn(&Held) -> bool) -> Vec<Turn> {
-        let chosen = self.held.iter().filter(|(_, held)| which(held));
+    fn turns_where(&self, which: impl Fn(&BlockedClient) -> bool) -> Vec<Turn> {
+        let chosen = self.clients.iter().filter(|(_, client)| which(client));
         chosen.map(|(turn, _)| *turn).collect()
     }
 
@@ -172,9 +188,9 @@ impl Waits {
             .extend(lines.filter(|line| self.lines.contains_key(line)));
     }
 
-    pub(super) fn remove(&mut self, turn: Turn) -> Option<Held> {
-        let held = self.held.remove(&turn)?;
-        for line in lines_of(&held.wait) {
+    pub(super) fn remove(&mut self, turn: Turn) -> Option<BlockedClient> {
+        let client = self.clients.remove(&turn)?;
+        for line in lines_of(&client.wait) {
             if let Some(turns) = self.lines.get_mut(&line)
                 && turns.remove(&turn)
                 && turns.is_empty()
@@ -183,9 +199,9 @@ impl Waits {
                 self.untried.changed.remove(&line);
             }
         }
-        self.by_seed.remove(&(held.wait.run.seed, turn));
+        self.by_seed.remove(&(client.wait.run.seed, turn));
         self.untried.new.remove(&turn);
-        Some(held)
+        Some(client)
     }
 
     /// The first wait behind `after` that is new, or on a key that has changed.
@@ -195,7 +211,7 @@ impl Waits {
         let firsts = lines
             .chain([&untried.new])
             .filter_map(|turns| turns.range(behind.clone()).next());
-        firsts.min().map(|turn| (*turn, &*self.held[turn].wait))
+        firsts.min().map(|turn| (*turn, &*self.clients[turn].wait))
     }
 
     /// All such waits, for a job.
@@ -207,7 +223,7 @@ impl Waits {
             .filter_map(|line| self.lines.get(line));
         let turns = lines.chain([&self.untried.new]).flatten();
         turns
-            .map(|turn| (*turn, Arc::clone(&self.held[turn].wait)))
+            .map(|turn| (*turn, Arc::clone(&self.clients[turn].wait)))
             .collect()
     }
 
@@ -215,7 +231,7 @@ impl Waits {
     pub(super) fn try_later(&mut self, Untried { new, changed }: Untried) {
         self.untried
             .new
-            .extend(new.into_iter().filter(|turn| self.held.contains_key(turn)));
+            .extend(new.into_iter().filter(|turn| self.clients.contains_key(turn)));
         self.untried
             .changed
             .extend(changed.into_iter().filter(|line| self.lines.contains_key(line)));

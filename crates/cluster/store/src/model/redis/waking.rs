@@ -1,17 +1,16 @@
-//! Answers the waits that a leader holds (rules W).
+//! Blocks clients at the leader, and wakes them when their keys have elements (rules W).
 
 use std::sync::Arc;
 
-use quorate_proto::{Answer, Query, Wait};
+use quorate_proto::{Answer, CommandError, Query, Wait};
 use quorate_storage::StoreId;
 use quorate_storage::engine::EngineError;
 
-use super::Redis;
 use super::promises::lines_of;
+use super::sequencer::Sequencer;
 use super::trial::{Trial, Tried, Untried};
-use super::waits::{Held, is_over};
+use super::waits::{BlockedClient, is_over};
 use crate::model::context::ShardState;
-use crate::model::verdicts::Returned;
 use crate::pending::jobs::{JobKind, Wake};
 use crate::pending::search::Searcher;
 use crate::pending::waiters::{PendingRead, Waiter};
@@ -20,42 +19,33 @@ use crate::time::Times;
 /// After this time a promise ends, because its client may be gone without a word.
 const PROMISE_US: u64 = 500_000;
 
-impl Redis {
-    /// Takes a read that concerns those who wait, a hold, or the script that runs.
-    pub(crate) fn adopt_read(
-        &mut self,
-        shard: &ShardState<'_>,
-        times: Times,
-        read: PendingRead,
-    ) -> Vec<Returned> {
-        let mut returned = Vec::new();
-        match &read.query {
-            Query::Wait(_) | Query::Replicas { .. } if !shard.serves() => returned.push(Returned::Read(read)),
-            Query::Wait(wait) => self.waits.hold(Arc::new(Wait::clone(wait)), read),
-            Query::Replicas { wanted } => self.waits.count(*wanted, shard.raft.commit(), read),
+impl Sequencer {
+    /// Takes a confirmed read for which the model has said `Served::ForSequencer`. It blocks a client, or concerns a blocked
+    /// client, a lock, or the running script.
+    pub(crate) fn serve(&mut self, shard: &ShardState<'_>, times: Times, read: PendingRead) {
+        let answer = match &read.query {
+            Query::Wait(wait) => return self.waits.block(Arc::new(Wait::clone(wait)), read),
+            Query::Replicas { wanted } => return self.waits.count(*wanted, shard.raft.commit(), read),
             Query::Leave { seed, .. } => {
-                let left = self.waits.leave(*seed).into_iter();
-                returned.extend(left.map(|waiter| Returned::Answered(waiter, Answer::Nil)));
-                returned.push(Returned::Answered(read.waiter, Answer::Ok));
+                for waiter in self.waits.leave(*seed) {
+                    self.output.answer(waiter, Answer::Nil);
+                }
+                Answer::Ok
             }
-            Query::Release(release) => {
-                returned.push(Returned::Answered(read.waiter, self.take_release(shard, release)))
-            }
-            Query::KillScript => returned.push(Returned::Answered(read.waiter, self.kill_script(times))),
-            query => unreachable!("{query:?} is answered at once"),
-        }
-        returned
+            Query::Release(release) => self.take_release(shard, release),
+            Query::KillScript => self.kill_script(times),
+            query => unreachable!("{query:?} is answered from the rows"),
+        };
+        self.output.answer(read.waiter, answer);
     }
 
+    /// Whether clients are blocked or have promises, so that each turn of the replica must end with [`Sequencer::wake`].
     #[inline]
-    pub(crate) fn has_waits(&self) -> bool {
+    pub(crate) fn has_blocked(&self) -> bool {
         !self.waits.is_empty()
     }
 
-    pub(crate) fn take_waits(&mut self) -> Vec<PendingRead> {
-        self.waits.take_all()
-    }
-
+    /// Forgets the blocked clients of a store whose connection broke. That store sends their requests again.
     pub(crate) fn peer_down(&mut self, store: StoreId) {
         self.waits.peer_down(store);
     }
@@ -66,10 +56,10 @@ impl Redis {
         searcher: &mut impl Searcher,
         shard: &ShardState<'_>,
         times: Times,
-    ) -> Result<Vec<Returned>, EngineError> {
-        let mut woken = self.answer_counts(shard, times);
+    ) -> Result<(), EngineError> {
+        self.answer_counts(shard, times);
         if let Some(tried) = self.waits.trial.take()? {
-            self.take_tried(times, tried, &mut woken);
+            self.take_tried(times, tried);
         }
         let waits = &mut self.waits;
         // While a job tries earlier ones out, nobody may be promised what they will find.
@@ -77,7 +67,7 @@ impl Redis {
             || waits.next(&waits.untried, (0, 0)).is_none()
             || !Trial::can_promise(waits.promises.given().len())
         {
-            return Ok(woken);
+            return Ok(());
         }
         let trial = Trial {
             spaces: shard.descriptor.spaces(),
@@ -92,11 +82,11 @@ impl Redis {
         })?;
         if let Some(tried) = tried {
             waits.untried = Untried::default();
-            self.take_tried(times, tried, &mut woken);
+            self.take_tried(times, tried);
         } else {
             self.begin_trial(searcher, shard, trial);
         }
-        Ok(woken)
+        Ok(())
     }
 
     /// Has a job try the waits out. What changes meanwhile is noted for the next trial.
@@ -121,18 +111,18 @@ impl Redis {
         });
     }
 
-    fn take_tried(&mut self, times: Times, tried: Tried, woken: &mut Vec<Returned>) {
+    fn take_tried(&mut self, times: Times, tried: Tried) {
         self.waits.new_on_trial.clear();
         self.waits.try_later(tried.left);
         for (turn, panic) in tried.failed {
-            let held = turn.and_then(|turn| self.waits.remove(turn));
-            woken.push(Returned::Panicked(
-                held.map_or(Waiter::None, |held| held.read.waiter),
-                panic,
-            ));
+            self.output.panics.push(panic);
+            if let Some(client) = turn.and_then(|turn| self.waits.remove(turn)) {
+                self.output
+                    .answer(client.read.waiter, Answer::Error(CommandError::Internal));
+            }
         }
         for (turn, is_promised) in tried.woken {
-            let Some(Held { wait, read }) = self.waits.remove(turn) else {
+            let Some(BlockedClient { wait, read }) = self.waits.remove(turn) else {
                 // It has left while the job ran, so what it would have taken is there for another.
                 self.waits.note(&[], true);
                 continue;
@@ -144,12 +134,12 @@ impl Redis {
                 };
                 self.waits.promises.give(wait, times.mono_us + PROMISE_US, store);
             }
-            woken.push(Returned::Answered(read.waiter, Answer::Ok));
+            self.output.answer(read.waiter, Answer::Ok);
         }
     }
 
-    fn answer_counts(&mut self, shard: &ShardState<'_>, times: Times) -> Vec<Returned> {
-        let mut answered = Vec::new();
+    /// Answers each WAIT that has enough replicas, or whose own timeout has passed.
+    fn answer_counts(&mut self, shard: &ShardState<'_>, times: Times) {
         for count in std::mem::take(&mut self.waits.counts) {
             let members = shard.descriptor.membership.members.iter().map(|(id, _)| *id);
             let others = members.filter(|id| *id != shard.descriptor.replica);
@@ -158,11 +148,10 @@ impl Redis {
                 .filter(|progress| progress.matched >= count.index)
                 .count() as u32;
             if have >= count.wanted || is_over(&count.read, times) {
-                answered.push(Returned::Answered(count.read.waiter, Answer::Int(have.into())));
+                self.output.answer(count.read.waiter, Answer::Int(have.into()));
             } else {
                 self.waits.counts.push(count);
             }
         }
-        answered
     }
 }

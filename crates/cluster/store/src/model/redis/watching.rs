@@ -2,8 +2,9 @@
 
 use quorate_model_redis::watches::{self, BYTES_MAX, Origin, Watches};
 use quorate_proto::{Answer, Op, Query};
+use quorate_raft::Index;
 
-use super::Redis;
+use super::sequencer::Sequencer;
 use crate::model::context::ShardState;
 use crate::time::Times;
 
@@ -28,7 +29,7 @@ pub(super) fn origin_of(shard: &ShardState<'_>, times: Times) -> Origin {
     }
 }
 
-impl Redis {
+impl Sequencer {
     /// The table, which is empty unless this replica has led ever since it was begun (V4): it knows nothing of what
     /// another leader has proposed, nor of what a snapshot has brought.
     pub(super) fn own_watches(&mut self, shard: &ShardState<'_>) -> &mut Watches {
@@ -55,6 +56,22 @@ impl Redis {
             .watch(asked, &answer, origin_of(shard, times))
     }
 
+    /// V2: a write goes into the log at the next index. The watches of its keys are in doubt until it is applied.
+    #[inline]
+    pub(in crate::model) fn proposed(&mut self, shard: &ShardState<'_>, op: &Op) {
+        if !self.watches.is_empty() {
+            self.watches.proposed(op, shard.last_taken().next().0);
+        }
+    }
+
+    /// V2: a SET of `key` goes into the SET batch at `index`.
+    #[inline]
+    pub(crate) fn set_proposed(&mut self, key: &[u8], index: Index) {
+        if !self.watches.is_empty() {
+            self.watches.doubt(key, index.0);
+        }
+    }
+
     /// V2: whether every entry is applied that may break a watch of this write.
     pub(super) fn can_judge(&self, shard: &ShardState<'_>, op: &Op) -> bool {
         // Writes that the core has refused never got their index.
@@ -63,19 +80,24 @@ impl Redis {
 }
 
 /// V4: forgets the watches that are too old, and the oldest ones while there are too many.
-pub(crate) fn bound_watches(all: &mut [(&mut Redis, ShardState<'_>)], ticks: u64, now_us: u64) {
-    let forget_through = |all: &mut [(&mut Redis, ShardState<'_>)], through_us| {
-        for (redis, shard) in all {
-            redis.own_watches(shard).forget_through(through_us);
+pub(crate) fn bound_watches(all: &mut [(&mut Sequencer, ShardState<'_>)], ticks: u64, now_us: u64) {
+    let forget_through = |all: &mut [(&mut Sequencer, ShardState<'_>)], through_us| {
+        for (sequencer, shard) in all {
+            sequencer.own_watches(shard).forget_through(through_us);
         }
     };
     if ticks.is_multiple_of(AGING_TICKS) {
         forget_through(all, now_us.saturating_sub(LIFE_US));
     }
-    while all.iter().map(|(redis, _)| redis.watches.bytes()).sum::<usize>() > BYTES_MAX {
+    while all
+        .iter()
+        .map(|(sequencer, _)| sequencer.watches.bytes())
+        .sum::<usize>()
+        > BYTES_MAX
+    {
         let oldest = all
             .iter()
-            .filter_map(|(redis, _)| redis.watches.oldest_us())
+            .filter_map(|(sequencer, _)| sequencer.watches.oldest_us())
             .min();
         // Half of the time at once, because each pass looks at every key.
         let through_us = oldest.map_or(now_us, |oldest| oldest.midpoint(now_us).max(oldest));

@@ -2,9 +2,9 @@
 
 use quorate_model_common::Txn;
 use quorate_model_common::sessions::Standing;
-use quorate_model_redis::ReadTime;
 use quorate_model_redis::backup::Cursor;
 use quorate_model_redis::batches::Fetcher;
+use quorate_model_redis::{Generations, ReadTime};
 use quorate_proto::{Answer, Feature, LockSlots, LockedSlots, Outcome, TimedLockedSlots};
 
 use super::holds::{Phase, ticket_of};
@@ -13,13 +13,13 @@ use super::slots::{Slots, slot_of_watch};
 use crate::model::backup_views::{Opener, Place};
 use crate::model::context::Context;
 use crate::model::reading::{Found, Reading, Step};
-use crate::model::redis::Redis;
+use crate::model::redis::sequencer::Sequencer;
 use crate::model::verdicts::Served;
 
 /// No coordinator keeps a hold for longer by being silent.
 const SILENCE_US_LIMIT: u64 = 30_000_000;
 
-impl Redis {
+impl Sequencer {
     #[inline(never)]
     pub(crate) fn serve_hold(
         &mut self,
@@ -27,10 +27,11 @@ impl Redis {
         time: ReadTime,
         hold: &LockSlots,
         deadline_us: u64,
+        generations: &Generations,
     ) -> Served {
         let shard = &context.shard;
         let asked = Slots::asked_by(hold, shard.descriptor);
-        let batch = self.holds.unbroken(shard, hold.batch, ticket_of(shard));
+        let batch = self.locks.unbroken(shard, hold.batch, ticket_of(shard));
         let Some(batch) = batch.filter(|batch| batch.marked.covers(&asked)) else {
             return Served::answer(Answer::Nil);
         };
@@ -56,13 +57,13 @@ impl Redis {
                 context.times.mono_us,
             );
         }
-        Served::Reading(self.fetch(context, time, hold))
+        Served::Reading(self.fetch(context, time, hold, generations))
     }
 
     /// The rows for a LockSlots were read. Returns them, unless the hold has ended meanwhile.
     pub(crate) fn fetched(&mut self, context: &Context<'_>, hold: &LockSlots, held: Answer) -> Answer {
         let shard = &context.shard;
-        let Some(batch) = self.holds.unbroken(shard, hold.batch, ticket_of(shard)) else {
+        let Some(batch) = self.locks.unbroken(shard, hold.batch, ticket_of(shard)) else {
             return Answer::Nil;
         };
         batch.phase = Phase::Locked {
@@ -71,10 +72,15 @@ impl Redis {
         held
     }
 
-    fn fetch(&mut self, context: &Context<'_>, time: ReadTime, hold: &LockSlots) -> Box<Reading> {
+    fn fetch(
+        &mut self,
+        context: &Context<'_>,
+        time: ReadTime,
+        hold: &LockSlots,
+        generations: &Generations,
+    ) -> Box<Reading> {
         let (shard, without_rows) = (&context.shard, self.held_without_rows(context, time, hold));
-        let (descriptor, hold, generations) =
-            (shard.descriptor.clone(), hold.clone(), self.generations.clone());
+        let (descriptor, hold, generations) = (shard.descriptor.clone(), hold.clone(), generations.clone());
         let (totals, stamp_ms) = (*shard.sessions, shard.next_time(context.times).shard_ms);
         let knows_clocks = context.cluster_version >= Feature::ShardClocks.since();
         let wall_ms = knows_clocks.then_some(context.times.wall_ms);

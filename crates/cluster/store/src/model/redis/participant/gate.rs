@@ -6,23 +6,22 @@ use quorate_raft::{Entry, Payload, Term};
 use quorate_storage::engine::EngineError;
 
 use super::holds::{Batch, Phase, ticket_of};
-use super::parking::Parked;
 use super::prepared;
 use super::slots::Slots;
 use crate::model::context::ShardState;
-use crate::model::redis::Redis;
-use crate::model::verdicts::{Released, Returned};
-use crate::pending::deadlines::Deadlines;
+use crate::model::redis::sequencer::Sequencer;
+use crate::model::verdicts::Released;
 use crate::pending::jobs::{JobKind, Wake};
 use crate::pending::search::{Rows, Searcher};
-use crate::pending::waiters::{PendingRead, QueuedWrite};
-use crate::time::Times;
+use crate::pending::waiters::QueuedWrite;
+use crate::pending::waiting::{Interruption, Timeouts, Waiting};
 
 /// What becomes of a request.
 enum Verdict {
     /// It goes into the queue, behind all that has passed before it.
     Pass,
-    Park,
+    /// It waits in the lock queue.
+    Wait,
     Answer(Answer),
 }
 
@@ -34,76 +33,83 @@ fn may_be_of_batch(entry: &Entry) -> bool {
 }
 
 /// Requests that come.
-impl Redis {
-    /// Whether a read must go to [`Redis::hold_read`], even if it may overtake others.
-    #[cold]
-    pub(crate) fn stops_read(&mut self, shard: &ShardState<'_>, query: &Query) -> bool {
+impl Sequencer {
+    /// Whether locks make a read wait, even if it may overtake other requests.
+    pub(in crate::model::redis) fn locks_intercept_read(
+        &mut self,
+        shard: &ShardState<'_>,
+        query: &Query,
+    ) -> bool {
         if let Query::LockSlots(hold) = query {
             // C2: only for further slots there are earlier writes to wait for.
             let batch = hold
                 .lock_token
-                .and_then(|lock_token| self.holds.unbroken(shard, hold.batch, lock_token));
+                .and_then(|lock_token| self.locks.unbroken(shard, hold.batch, lock_token));
             return !batch.is_some_and(|batch| batch.was_granted(&Slots::asked_by(hold, shard.descriptor)));
         }
-        self.holds.known_in != shard.raft.term()
-            || self.holds.parks_read(query)
-            || self.holds.awaits_finish(query, shard.applied.index)
+        self.locks.known_in != shard.raft.term()
+            || self.locks.blocks_read(query)
+            || self.locks.awaits_finish(query, shard.applied.index)
     }
 
-    pub(crate) fn hold_read(&mut self, shard: &ShardState<'_>, read: PendingRead) {
-        let verdict = match &read.query {
-            _ if self.holds.known_in != shard.raft.term() => Verdict::Park,
-            Query::LockSlots(hold) => self.mark(shard, hold, read.deadline_us),
-            // The follower then sends its reads here, where those of other slots pass.
-            Query::ReadIndex if self.holds.slow_batch().is_some() => Verdict::Answer(Answer::Nil),
-            query if self.holds.parks_read(query) => Verdict::Park,
-            _ => Verdict::Pass,
+    /// Takes a request that was intercepted. It waits in the first stage that concerns it, unless it is a step of a
+    /// cross-shard batch that can be answered at once.
+    pub(crate) fn push(&mut self, shard: &ShardState<'_>, request: Waiting) {
+        let verdict = match &request {
+            _ if self.locks.known_in != shard.raft.term() => Verdict::Wait,
+            Waiting::Read(read) => match &read.query {
+                Query::LockSlots(hold) => self.mark(shard, hold, read.deadline_us),
+                // The follower then sends its reads here, where those of other slots pass.
+                Query::ReadIndex if self.locks.slow_batch().is_some() => Verdict::Answer(Answer::Nil),
+                query if self.locks.blocks_read(query) => Verdict::Wait,
+                _ => Verdict::Pass,
+            },
+            Waiting::Write(queued) => match &queued.op {
+                Op::Prepare(prepare) => self.take_prepare(shard, prepare),
+                Op::Finish(finish) => self.take_finish(shard, finish),
+                op if self.locks.blocks_write(op) => Verdict::Wait,
+                _ => Verdict::Pass,
+            },
         };
-        match verdict {
-            Verdict::Pass => self.queue.hold_read(read),
-            Verdict::Park => self.holds.park(Parked::Read(read)),
-            Verdict::Answer(answer) => self.holds.returned.push(Returned::Answered(read.waiter, answer)),
-        }
-    }
-
-    pub(crate) fn hold_write(&mut self, shard: &ShardState<'_>, queued: QueuedWrite) {
-        let verdict = match &queued.op {
-            _ if self.holds.known_in != shard.raft.term() => Verdict::Park,
-            Op::Prepare(prepare) => self.take_prepare(shard, prepare),
-            Op::Finish(finish) => self.take_finish(shard, finish),
-            op if self.holds.parks_write(op) => Verdict::Park,
-            _ => Verdict::Pass,
-        };
-        match verdict {
-            Verdict::Pass => {
-                if let Some(queued) = self.waits.promises.hold(queued) {
-                    self.queue.hold_write(queued);
+        match (verdict, request) {
+            (Verdict::Pass, Waiting::Write(queued)) => {
+                if let Some(queued) = self.waits.promises.intercept(queued) {
+                    self.queue.push(Waiting::Write(queued));
                 }
             }
-            Verdict::Park => self.holds.park(Parked::Write(queued)),
-            Verdict::Answer(answer) => self
-                .holds
-                .returned
-                .push(Returned::Answered(queued.write.waiter, answer)),
+            (Verdict::Pass, read) => self.queue.push(read),
+            (Verdict::Wait, request) => self.wait_for_lock(request),
+            (Verdict::Answer(answer), Waiting::Read(read)) => self.output.answer(read.waiter, answer),
+            (Verdict::Answer(answer), Waiting::Write(queued)) => {
+                self.output.answer(queued.write.waiter, answer)
+            }
         }
     }
 
-    /// Takes a pop that has waited for earlier ones. A hold may have come meanwhile.
-    pub(crate) fn queue_pop(&mut self, pop: QueuedWrite) {
-        if self.holds.parks_write(&pop.op) {
-            self.holds.park(Parked::Write(pop));
-        } else {
-            self.queue.hold_write(pop);
+    fn wait_for_lock(&mut self, request: Waiting) {
+        self.locks.counts.waited += 1;
+        self.output
+            .interrupt(self.locks.queue.push(request), Interruption::Busy);
+    }
+
+    /// Moves on the pops that have waited for earlier ones. Their slots may have been locked meanwhile.
+    pub(in crate::model::redis) fn queue_due_pops(&mut self) {
+        for pop in self.waits.promises.take_due() {
+            if self.locks.blocks_write(&pop.op) {
+                self.wait_for_lock(Waiting::Write(pop));
+            } else {
+                self.queue.push(Waiting::Write(pop));
+            }
         }
     }
 
     /// Marks the slots of a LockSlots, if it is the turn of its batch.
     fn mark(&mut self, shard: &ShardState<'_>, hold: &LockSlots, deadline_us: u64) -> Verdict {
-        let is_new = hold.lock_token.is_none() && Some(hold.batch) > self.holds.ended;
+        let is_new = hold.lock_token.is_none() && Some(hold.batch) > self.locks.ended;
         // The coordinator has given that one up.
         if is_new
             && self
-                .holds
+                .locks
                 .batch
                 .as_ref()
                 .is_some_and(|batch| batch.id < hold.batch && batch.is_unprepared())
@@ -113,17 +119,17 @@ impl Redis {
         let phase = Phase::Locked {
             until_us: deadline_us,
         };
-        match &self.holds.batch {
-            Some(batch) if is_new && batch.id < hold.batch => return Verdict::Park,
+        match &self.locks.batch {
+            Some(batch) if is_new && batch.id < hold.batch => return Verdict::Wait,
             None if is_new => {
-                self.holds.batch = Some(Batch::new(hold.batch, phase));
-                self.holds.open_in = Term(0);
-                self.holds.counts.begun += 1;
+                self.locks.batch = Some(Batch::new(hold.batch, phase));
+                self.locks.open_in = Term(0);
+                self.locks.counts.begun += 1;
             }
             _ => {}
         }
         let Some(batch) = self
-            .holds
+            .locks
             .unbroken(shard, hold.batch, hold.lock_token.unwrap_or(ticket_of(shard)))
         else {
             return BROKEN;
@@ -135,7 +141,7 @@ impl Redis {
     }
 
     fn take_prepare(&mut self, shard: &ShardState<'_>, prepare: &Prepare) -> Verdict {
-        let Some(batch) = self.holds.unbroken(shard, prepare.batch, prepare.lock_token) else {
+        let Some(batch) = self.locks.unbroken(shard, prepare.batch, prepare.lock_token) else {
             return BROKEN;
         };
         let written = Slots::written_by(prepare);
@@ -149,7 +155,7 @@ impl Redis {
     }
 
     fn take_finish(&mut self, shard: &ShardState<'_>, finish: &Finish) -> Verdict {
-        let batch = self.holds.batch.as_ref().filter(|batch| batch.id == finish.batch);
+        let batch = self.locks.batch.as_ref().filter(|batch| batch.id == finish.batch);
         // C9: only an applied entry shows that no other leader has the row.
         if finish.commits || batch.is_some_and(|batch| !batch.is_unprepared()) {
             return Verdict::Pass;
@@ -158,14 +164,18 @@ impl Redis {
             self.end_batch(shard);
         }
         // Its LockSlots may still be on the way.
-        self.holds.ended = self.holds.ended.max(Some(finish.batch));
+        self.locks.ended = self.locks.ended.max(Some(finish.batch));
         Verdict::Answer(Answer::Ok)
     }
 
     /// Answers a Release for which the leadership is confirmed.
-    pub(crate) fn take_release(&mut self, shard: &ShardState<'_>, release: &Release) -> Answer {
+    pub(in crate::model::redis) fn take_release(
+        &mut self,
+        shard: &ShardState<'_>,
+        release: &Release,
+    ) -> Answer {
         if self
-            .holds
+            .locks
             .unbroken(shard, release.batch, release.lock_token)
             .is_none()
         {
@@ -177,9 +187,9 @@ impl Redis {
 }
 
 /// Requests that go on.
-impl Redis {
+impl Sequencer {
     /// C5: a new leader finds out what is prepared, once no entry that it has inherited can change that.
-    pub(crate) fn inherit_holds(
+    pub(in crate::model::redis) fn inherit_holds(
         &mut self,
         searcher: &mut impl Searcher,
         shard: &ShardState<'_>,
@@ -190,7 +200,7 @@ impl Redis {
             .iter()
             .rev()
             .take_while(|entry| entry.index > shard.applied.index);
-        if self.holds.known_in == shard.raft.term()
+        if self.locks.known_in == shard.raft.term()
             || !shard.descriptor.span.is_empty() && unapplied.any(may_be_of_batch)
         {
             return Ok(());
@@ -206,9 +216,9 @@ impl Redis {
                 }
             }))
         };
-        let found = match &mut self.holds.inheriting {
+        let found = match &mut self.locks.inheriting {
             _ if shard.descriptor.span.is_empty() => Some(None),
-            // All requests are parked meanwhile, so the row stays as it is.
+            // All requests wait meanwhile, so the row stays as it is.
             (term, search) if *term == shard.raft.term() => search.take()?,
             inheriting => searcher.try_here(&load)?.or_else(|| {
                 let wake = Wake::Replica(shard.descriptor.shard);
@@ -220,23 +230,27 @@ impl Redis {
             }),
         };
         let Some(inherited) = found else { return Ok(()) };
-        self.holds.known_in = shard.raft.term();
-        self.holds.batch = inherited;
-        self.unpark(shard);
+        self.locks.known_in = shard.raft.term();
+        self.locks.batch = inherited;
+        self.unlock(shard);
         Ok(())
     }
 
     /// Says how to propose a write that leaves the queue.
-    pub(crate) fn let_go(&mut self, shard: &ShardState<'_>, queued: QueuedWrite) -> Released {
+    pub(in crate::model::redis) fn let_go(
+        &mut self,
+        shard: &ShardState<'_>,
+        queued: QueuedWrite,
+    ) -> Released {
         assert!(
             !self
-                .holds
+                .locks
                 .granted()
                 .is_some_and(|slots| slots.stop_write(&queued.op)),
             "a held slot takes no other write (C1): shard {}",
             shard.descriptor.shard
         );
-        match (&queued.op, &mut self.holds.batch) {
+        match (&queued.op, &mut self.locks.batch) {
             (Op::Finish(finish), Some(batch))
                 if batch.id == finish.batch && batch.phase == Phase::Prepared =>
             {
@@ -247,85 +261,73 @@ impl Redis {
         }
     }
 
-    /// Frees the slots once their Finish is in the log, so that the parked writes share its sync.
-    pub(crate) fn follow_finish(&mut self, shard: &ShardState<'_>) {
-        if let Some(batch) = &mut self.holds.batch
+    /// Frees the slots once their Finish is in the log, so that the waiting writes share its sync.
+    pub(in crate::model::redis) fn follow_finish(&mut self, shard: &ShardState<'_>) {
+        if let Some(batch) = &mut self.locks.batch
             && let Phase::Finishing(index) = batch.phase
         {
             if shard.raft.last_index() >= index {
-                self.holds.finishing = Some((std::mem::take(&mut batch.marked), index));
+                self.locks.finishing = Some((std::mem::take(&mut batch.marked), index));
                 self.end_batch(shard);
             } else {
                 batch.phase = Phase::Prepared;
             }
         }
-        let holds = &mut self.holds;
-        holds
+        let locks = &mut self.locks;
+        locks
             .finishing
             .take_if(|(_, index)| *index <= shard.applied.index);
-        if holds.batch.is_none() && holds.finishing.is_none() && holds.known_in == shard.raft.term() {
+        if locks.batch.is_none() && locks.finishing.is_none() && locks.known_in == shard.raft.term() {
             assert!(
-                holds.parking.is_empty(),
-                "requests are parked only behind a batch"
+                locks.queue.is_empty(),
+                "requests wait for locks only while a batch has them"
             );
-            holds.open_in = holds.known_in;
+            locks.open_in = locks.known_in;
         }
     }
 
     fn end_batch(&mut self, shard: &ShardState<'_>) {
-        if let Some(batch) = self.holds.batch.take() {
+        if let Some(batch) = self.locks.batch.take() {
             assert!(
                 batch.phase != Phase::Prepared,
                 "only Finish ends a prepared batch (C6): {}",
                 batch.id
             );
-            self.holds.ended = self.holds.ended.max(Some(batch.id));
-            self.unpark(shard);
+            self.locks.ended = self.locks.ended.max(Some(batch.id));
+            self.unlock(shard);
         }
     }
 
-    /// Takes the parked requests anew. The next batch comes last, so none of them waits for two.
-    fn unpark(&mut self, shard: &ShardState<'_>) {
-        let holds = self.holds.parking.take(Parked::is_hold);
-        for requests in [self.holds.parking.take_all(), holds] {
-            for request in requests {
-                match request {
-                    Parked::Write(queued) => self.hold_write(shard, queued),
-                    Parked::Read(read) => self.hold_read(shard, read),
-                }
-            }
+    /// Takes the requests of the lock queue anew. The next batch comes last, so that no request waits for two batches.
+    fn unlock(&mut self, shard: &ShardState<'_>) {
+        let locks_slots = |request: &Waiting| matches!(request, Waiting::Read(read) if matches!(read.query, Query::LockSlots(_)));
+        let next_batch = self.locks.queue.take(locks_slots);
+        for requests in [self.locks.queue.take_all(), next_batch] {
+            requests.into_iter().for_each(|request| self.push(shard, request));
             self.queue_due_pops();
         }
     }
 
-    /// Ends a hold whose coordinator is silent, and turns away the requests whose deadline is not after `soon_us`.
-    pub(crate) fn tick_holds(
-        &mut self,
-        shard: &ShardState<'_>,
-        deadlines: &Deadlines,
-        times: Times,
-        soon_us: u64,
-    ) {
-        if let Some(batch) = &mut self.holds.batch {
+    /// Ends a lock whose coordinator is silent. While a batch is slow, drops the background work that waits for it, so that
+    /// the leader goes on with other slots.
+    pub(in crate::model::redis) fn tick_locks(&mut self, shard: &ShardState<'_>, timeouts: Timeouts) {
+        if let Some(batch) = &mut self.locks.batch {
             batch.ticks += 1;
-            if matches!(batch.phase, Phase::Locked { until_us } if deadlines.is_late(until_us, times.mono_us))
-            {
-                self.holds.counts.timed_out += 1;
+            if matches!(batch.phase, Phase::Locked { until_us } if timeouts.has_passed(until_us)) {
+                self.locks.counts.timed_out += 1;
                 self.end_batch(shard);
             }
         }
-        let is_slow = self.holds.slow_batch().is_some();
-        let goes = |request: &Parked| {
-            let by_us = if matches!(request, Parked::Write(_)) {
-                soon_us
-            } else {
-                times.mono_us
+        if self.locks.slow_batch().is_some() {
+            let is_background = |op: &Op| {
+                matches!(
+                    op,
+                    Op::Sweep { .. } | Op::SweepElements { .. } | Op::Convert { .. }
+                )
             };
-            deadlines.is_late(request.deadline_us(), by_us) || is_slow && request.is_sweep()
-        };
-        let late = self.holds.parking.take(goes);
-        self.holds
-            .returned
-            .extend(late.into_iter().map(Parked::turn_away));
+            let dropped = (self.locks.queue)
+                .take(|request| matches!(request, Waiting::Write(queued) if is_background(&queued.op)));
+            self.output.interrupt(dropped, Interruption::Busy);
+        }
     }
 }

@@ -3,11 +3,11 @@
 use quorate_proto::{BatchId, LockToken, Op, Query};
 use quorate_raft::{Index, Term};
 
-use super::parking::{Parked, Parking};
+use super::lock_queue::LockQueue;
 use super::slots::Slots;
 use crate::model::context::ShardState;
-use crate::model::verdicts::Returned;
 use crate::pending::search::Search;
+use crate::pending::waiting::Waiting;
 use crate::records::descriptor::Descriptor;
 
 /// A batch that has seen so many ticks has lasted for a whole one, which takes a fault or a long script.
@@ -27,9 +27,7 @@ pub(crate) struct SlotLocks {
     pub(super) ended: Option<BatchId>,
     /// The slots of a Finish that may not be applied yet, and its index. Writes follow it in the log, but reads must wait.
     pub(super) finishing: Option<(Slots, Index)>,
-    pub(super) parking: Parking,
-    /// What the store is to answer or send back.
-    pub(super) returned: Vec<Returned>,
+    pub(in crate::model::redis) queue: LockQueue,
     pub(super) counts: LockCounts,
 }
 
@@ -37,7 +35,7 @@ pub(crate) struct SlotLocks {
 pub(super) struct Batch {
     pub(super) id: BatchId,
     pub(super) phase: Phase,
-    /// Requests that come for these are parked.
+    /// New requests for these slots wait in the lock queue.
     pub(super) marked: Slots,
     /// Those for which a LockSlots was answered. Earlier requests are through, and nothing else writes them (C2).
     pub(super) granted: Option<Slots>,
@@ -62,7 +60,7 @@ pub(super) enum Phase {
 pub(crate) struct LockCounts {
     pub(crate) begun: u64,
     pub(crate) timed_out: u64,
-    pub(crate) parked: u64,
+    pub(crate) waited: u64,
 }
 
 pub(super) fn ticket_of(shard: &ShardState<'_>) -> LockToken {
@@ -122,13 +120,13 @@ impl SlotLocks {
         self.slow_batch().is_some_and(|batch| batch.marked.has(slot))
     }
 
-    pub(super) fn parks_write(&self, op: &Op) -> bool {
+    pub(super) fn blocks_write(&self, op: &Op) -> bool {
         self.batch
             .as_ref()
             .is_some_and(|batch| batch.marked.stop_write(op))
     }
 
-    pub(super) fn parks_read(&self, query: &Query) -> bool {
+    pub(super) fn blocks_read(&self, query: &Query) -> bool {
         self.batch
             .as_ref()
             .is_some_and(|batch| batch.marked.stop_read(query))
@@ -158,11 +156,6 @@ impl SlotLocks {
         }
     }
 
-    pub(super) fn park(&mut self, request: Parked) {
-        self.counts.parked += 1;
-        self.returned.extend(self.parking.park(request));
-    }
-
     /// The batch about which to ask its coordinator.
     pub(crate) fn in_doubt(&self) -> Option<BatchId> {
         self.slow_batch()
@@ -179,21 +172,12 @@ impl SlotLocks {
         std::mem::take(&mut self.counts)
     }
 
-    pub(crate) fn take_returned(&mut self) -> Vec<Returned> {
-        std::mem::take(&mut self.returned)
-    }
-
-    /// C3: forgets everything and sends the requests back, because this replica no longer leads.
-    pub(crate) fn give_up(&mut self) -> impl Iterator<Item = Returned> + use<> {
+    /// C3: drops all locks, and takes out the requests that wait for them.
+    pub(crate) fn take_all(&mut self) -> Vec<Waiting> {
         let Self {
-            mut parking,
-            returned,
-            counts,
-            ..
+            mut queue, counts, ..
         } = std::mem::take(self);
         self.counts = counts;
-        returned
-            .into_iter()
-            .chain(parking.take_all().into_iter().map(Parked::send_back))
+        queue.take_all()
     }
 }

@@ -8,12 +8,12 @@
 //! ```
 //!
 //! A hold is in the leader's memory, and may be lost at any time: its batch then runs again. What is prepared is a row of
-//! the shard, and stays until the coordinator has decided. Meanwhile the leader parks the requests for those slots. When
+//! the shard, and stays until the coordinator has decided. Meanwhile the requests for those slots wait in the lock queue. When
 //! the batch ends they go into the queue in which requests wait for scripts, and the next batch goes behind them.
 //!
 //! | file | duty |
 //! | --- | --- |
-//! | `holds`, `slots`, `parking` | what a leader keeps: the batch, its slots, and the requests that wait for them |
+//! | `holds`, `slots`, `lock_queue` | what a leader keeps: the batch, its slots, and the requests that wait for them |
 //! | `gate` | decides which requests pass, and takes the steps above |
 //! | `fetch` | answers a LockSlots |
 //! | `prepared` | applies Prepare and Finish |
@@ -22,7 +22,7 @@
 mod fetch;
 mod gate;
 pub(crate) mod holds;
+mod lock_queue;
 pub(super) mod looks;
-mod parking;
 pub(crate) mod prepared;
 mod slots;

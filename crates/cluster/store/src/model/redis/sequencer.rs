@@ -1,0 +1,135 @@
+//! Concurrency control at the leader of a Redis shard: which requests must wait, and for what.
+//!
+//! Most requests are proposed or served as they come, and never enter the [`Sequencer`]. It intercepts those that would
+//! break the isolation of something under way, and releases them in order:
+//!
+//! ```text
+//! push --> lock queue ----------> reservations -----------> main queue --------------> release
+//!          its slot is locked by  a woken client's pop      behind a running script,
+//!          a cross-shard batch    follows earlier pops      or until a WATCH is decided
+//!          (rules C)              (rules W)                 (rules X, V)
+//! ```
+//!
+//! A request skips the stages that do not concern it. The sequencer also keeps the clients that are blocked on keys
+//! (BLPOP and others), and the tables by which WATCH and optimistic reads are validated. All of this is in memory and
+//! valid for one term. Nothing that waits here is in the log, so it can always be sent elsewhere: see `pending::waiting`.
+//!
+//! The methods for each subject are in `participant::gate` (locks), `rounds` (scripts), `waking` (blocked clients) and
+//! `watching` (WATCH).
+
+use quorate_model_redis::scripts::scripted;
+use quorate_model_redis::watches::Watches;
+use quorate_proto::{Answer, Op, Outcome, Query};
+use quorate_raft::Term;
+use quorate_storage::engine::EngineError;
+
+use super::chains::BrokenChains;
+use super::participant::holds::SlotLocks;
+use super::participant::looks::Looks;
+use super::queue::Queue;
+use super::waits::Waits;
+use crate::model::context::ShardState;
+use crate::pending::waiters::Waiter;
+use crate::pending::waiting::{Interruption, Timeouts, Waiting};
+use crate::time::Times;
+
+#[derive(Default)]
+pub(crate) struct Sequencer {
+    pub(crate) locks: SlotLocks,
+    pub(super) queue: Queue,
+    pub(super) broken_chains: BrokenChains,
+    pub(super) waits: Waits,
+    pub(super) looks: Looks,
+    pub(super) watches: Watches,
+    /// The term in which this replica led when `watches` was created.
+    pub(super) watches_term: Option<Term>,
+    /// The store drains this after each call that may end a request.
+    pub(crate) output: Output,
+}
+
+/// The requests that have ended in the sequencer.
+#[derive(Default)]
+pub(crate) struct Output {
+    pub(crate) answers: Vec<(Waiter, Outcome)>,
+    /// Panics that were contained during the dry run of a blocking command (O4).
+    pub(crate) panics: Vec<EngineError>,
+}
+
+impl Output {
+    pub(super) fn answer(&mut self, waiter: Waiter, answer: Answer) {
+        self.answers.push((waiter, Outcome::Done(answer)));
+    }
+
+    pub(super) fn interrupt(&mut self, requests: impl IntoIterator<Item = Waiting>, cause: Interruption) {
+        self.answers
+            .extend(requests.into_iter().map(|request| request.interrupt(cause)));
+    }
+}
+
+impl Sequencer {
+    /// Whether a write must go to [`Sequencer::push`], and not straight into the log.
+    #[inline]
+    pub(crate) fn intercepts_write(&self, term: Term, op: &Op) -> bool {
+        !self.locks.is_open(term)
+            || matches!(op, Op::Prepare(_) | Op::Finish(_) | Op::Split(_))
+            || !self.waits.promises.is_empty()
+            || self.queue.is_busy()
+            || scripted(op).is_some()
+            || !op.watched().is_empty()
+    }
+
+    /// A quick test that spares most reads the call of [`Sequencer::intercepts_read`].
+    #[inline]
+    pub(crate) fn may_intercept_read(&self, term: Term, query: &Query, in_order: bool) -> bool {
+        in_order && !self.queue.is_empty()
+            || !self.locks.is_open(term)
+            || matches!(query, Query::LockSlots(_))
+    }
+
+    /// Whether a read must go to [`Sequencer::push`]. `in_order` says that it must not overtake earlier requests.
+    #[cold]
+    pub(crate) fn intercepts_read(&mut self, shard: &ShardState<'_>, query: &Query, in_order: bool) -> bool {
+        in_order && !self.queue.is_empty() || self.locks_intercept_read(shard, query)
+    }
+
+    /// Whether [`Sequencer::release`] may have something.
+    #[inline]
+    pub(crate) fn may_release(&self) -> bool {
+        !self.queue.is_empty() || !self.waits.promises.is_empty()
+    }
+
+    /// Whether it has nothing that needs ticks, so that the shard may hibernate (Z1).
+    pub(in crate::model) fn is_idle(&self) -> bool {
+        self.queue.is_empty() && !self.has_blocked() && self.watches.is_empty()
+    }
+
+    /// Ends the locks, reservations and requests whose time is over.
+    pub(crate) fn tick(&mut self, shard: &ShardState<'_>, times: Times, timeouts: Timeouts) {
+        self.tick_locks(shard, timeouts);
+        self.looks.tick();
+        let mut expired = self.locks.queue.take(|request| request.has_expired(timeouts));
+        expired.extend(self.waits.promises.take_expired(timeouts).map(Waiting::Write));
+        expired.extend(self.queue.take_expired(timeouts));
+        for waiter in self.waits.tick(times) {
+            self.output.answer(waiter, Answer::Nil);
+        }
+        expired.extend(self.waits.take_expired(timeouts).map(Waiting::Read));
+        self.output.interrupt(expired, Interruption::Timeout(None));
+    }
+
+    /// Ends the waits that `cause` makes pointless: after a split those of blocked clients, and otherwise all.
+    pub(crate) fn interrupt(&mut self, cause: Interruption) {
+        let output = &mut self.output;
+        if cause != Interruption::Split {
+            output.interrupt(self.queue.take_all(), cause);
+            output.interrupt(self.waits.promises.take_all().map(Waiting::Write), cause);
+            output.interrupt(self.locks.take_all(), cause);
+        }
+        output.interrupt(self.waits.take_all().map(Waiting::Read), cause);
+    }
+
+    pub(crate) fn free_buffers(&mut self) {
+        self.queue.writes.shrink_to_fit();
+        self.queue.reads.shrink_to_fit();
+    }
+}

@@ -1,0 +1,145 @@
+//! The rules for requests that wait at a shard: when they time out, and what they are told if they cannot go on.
+//!
+//! A request can wait in five components. Each keeps the order that it needs, but none has rules of its own:
+//!
+//! | component | the request waits for |
+//! | --- | --- |
+//! | `model::Sequencer` | a script, a locked slot, the pop of an earlier client, or an element to pop |
+//! | `quorate_member::Reads` | a quorum to confirm the leader (read index), or an index to be applied |
+//! | `store::read_queue` | a job that reads its rows, or an earlier read of its connection |
+//! | `store::follower_reads` | the leader's read index |
+//! | `model::coordinator` | a cross-shard batch |
+//!
+//! [`Timeouts`] says when a wait is over, and [`Interruption::outcome`] what the request is told. A request that is not
+//! in the Raft log times out a little *before* its deadline. The client's node gives up at the deadline, and could then
+//! only report an unknown outcome for a write; the early answer tells it that the write was not applied (O3). A write
+//! that may be in the log waits until its deadline, and is never reported as not applied (O1).
+//!
+//! Two kinds of waits have an ordinary end that comes sooner. A blocking command gets Redis's nil when its own timeout
+//! passes, and a follower hands its reads to the leader after a few ticks.
+
+use quorate_proto::{Outcome, UnknownReason};
+use quorate_storage::{ShardId, StoreId};
+
+use super::deadlines::Deadlines;
+use super::waiters::{PendingRead, QueuedWrite, Waiter};
+
+/// How early a request that is not in the log times out. Timeouts are checked once per tick, so this leaves at least one
+/// tick for the answer to reach the client's node.
+const MARGIN_TICKS: u64 = 2;
+
+/// A request that waits at a leader. Nothing of it is in the log.
+#[derive(Debug)]
+pub(crate) enum Waiting {
+    Read(PendingRead),
+    Write(QueuedWrite),
+}
+
+/// Why a request cannot go on waiting.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Interruption {
+    /// Its time is over. Names the shard whose silence is to blame, if there is one.
+    Timeout(Option<ShardId>),
+    /// The replica is not the leader any more. Names the new leader's store, if it is known.
+    LostLeadership(Option<StoreId>),
+    /// The shard was split. Only blocked clients are interrupted for that, because their turn would never come if their
+    /// keys have moved. Other requests keep waiting, and are checked against the shard's range when they run.
+    Split,
+    /// The node stops without being drained.
+    Shutdown,
+    /// The leader cannot keep the request at the moment, for example because a queue is full.
+    Busy,
+}
+
+/// Whether a request can still take effect after it was answered.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Progress {
+    /// A read, or a write that is in no log.
+    NotProposed,
+    /// A write that was appended to a log, so that any leader may still commit it.
+    Proposed,
+}
+
+/// The clock by which requests time out, at one moment.
+#[derive(Clone, Copy)]
+pub(crate) struct Timeouts {
+    pub(crate) deadlines: Deadlines,
+    pub(crate) now_us: u64,
+    pub(crate) tick_us: u64,
+}
+
+impl Interruption {
+    /// The outcome of an interrupted request. The client's node tries it again after `NotLeader` and `Busy`, and after
+    /// `Unknown` if it has a session. `Late` is final.
+    pub(crate) fn outcome(self, progress: Progress) -> Outcome {
+        match progress {
+            Progress::NotProposed => match self {
+                Self::Timeout(silent) => Outcome::Late { silent },
+                Self::LostLeadership(leader) => Outcome::NotLeader { leader },
+                Self::Shutdown => Outcome::NotLeader { leader: None },
+                Self::Split | Self::Busy => Outcome::Busy,
+            },
+            Progress::Proposed => Outcome::Unknown(match self {
+                Self::Timeout(_) | Self::Split | Self::Busy => UnknownReason::Timeout,
+                Self::LostLeadership(_) => UnknownReason::LeaderChanged,
+                Self::Shutdown => UnknownReason::ShuttingDown,
+            }),
+        }
+    }
+}
+
+impl Timeouts {
+    /// Whether a request that came at `since_us` and is not in the log has timed out. The margin takes at most a quarter
+    /// of its time, so that a short timeout still lets it wait.
+    pub(crate) fn has_expired(self, since_us: u64, deadline_us: u64) -> bool {
+        self.has_passed_in(self.margin_us(since_us, deadline_us), deadline_us)
+    }
+
+    /// Whether such a request will time out within another margin.
+    pub(crate) fn expires_soon(self, since_us: u64, deadline_us: u64) -> bool {
+        self.has_passed_in(2 * self.margin_us(since_us, deadline_us), deadline_us)
+    }
+
+    /// Whether the deadline itself has passed, which is when a proposed write times out.
+    pub(crate) fn has_passed(self, deadline_us: u64) -> bool {
+        self.has_passed_in(0, deadline_us)
+    }
+
+    fn has_passed_in(self, us: u64, deadline_us: u64) -> bool {
+        self.deadlines.is_late(deadline_us, self.now_us + us)
+    }
+
+    fn margin_us(self, since_us: u64, deadline_us: u64) -> u64 {
+        (MARGIN_TICKS * self.tick_us).min(deadline_us.saturating_sub(since_us) / 4)
+    }
+}
+
+impl Waiting {
+    pub(crate) fn has_expired(&self, timeouts: Timeouts) -> bool {
+        match self {
+            Self::Read(read) => read.has_expired(timeouts),
+            Self::Write(queued) => queued.has_expired(timeouts),
+        }
+    }
+
+    /// Ends the wait. Returns who is to be told what.
+    pub(crate) fn interrupt(self, cause: Interruption) -> (Waiter, Outcome) {
+        let waiter = match self {
+            Self::Read(read) => read.waiter.retrying(read.request),
+            Self::Write(queued) => queued.write.waiter.retrying(queued.write.request),
+        };
+        (waiter, cause.outcome(Progress::NotProposed))
+    }
+}
+
+impl PendingRead {
+    pub(crate) fn has_expired(&self, timeouts: Timeouts) -> bool {
+        timeouts.has_expired(self.since_us, self.deadline_us)
+    }
+}
+
+impl QueuedWrite {
+    pub(crate) fn has_expired(&self, timeouts: Timeouts) -> bool {
+        timeouts.has_expired(self.since_us, self.write.deadline_us)
+    }
+}

@@ -1,0 +1,184 @@
+//! Connects a replica to its model, and to the model's [`Sequencer`] if it has one: passes it the requests that must
+//! wait, and answers those that end there.
+
+use quorate_proto::{Op, Outcome, Query, SessionWrite};
+use quorate_storage::engine::EngineError;
+
+use super::Replica;
+use crate::host::Host;
+use crate::model::{Model, Sequencer, ShardState, Tick};
+use crate::pending::waiters::{NewWrite, QueuedWrite, Waiter};
+use crate::pending::waiting::{Interruption, Waiting};
+use crate::time::Times;
+
+impl Replica {
+    /// The model, and the part of the replica that the model may read.
+    #[inline]
+    pub(crate) fn lend(&mut self) -> (&mut Model, ShardState<'_>) {
+        let shard = ShardState {
+            descriptor: &self.descriptor,
+            applied: &self.applied,
+            sessions: &self.sessions,
+            raft: &self.raft,
+            unproposed: self.writes.payloads.len(),
+            stamp_ms: self.writes.stamp_ms,
+            is_being_rebuilt: self.is_being_rebuilt(),
+        };
+        (&mut self.model, shard)
+    }
+
+    /// Calls the sequencer, and then answers the requests that have ended in it. `None` if the model has no sequencer.
+    pub(crate) fn with_sequencer<T>(
+        &mut self,
+        host: &mut Host,
+        call: impl FnOnce(&mut Sequencer, &ShardState<'_>, &mut Host) -> T,
+    ) -> Option<T> {
+        let (model, shard) = self.lend();
+        let sequencer = model.sequencer_mut()?;
+        let result = call(sequencer, &shard, host);
+        let output = std::mem::take(&mut sequencer.output);
+        output.panics.into_iter().for_each(|panic| host.note_panic(panic));
+        for (waiter, outcome) in output.answers {
+            self.answer_unproposed(host, waiter, outcome);
+        }
+        Some(result)
+    }
+
+    /// Answers a request that never got into the log. Background work that has failed is found and proposed again.
+    pub(super) fn answer_unproposed(&mut self, host: &mut Host, waiter: Waiter, outcome: Outcome) {
+        if matches!(waiter, Waiter::None) && !matches!(outcome, Outcome::Done(_)) {
+            self.forget_sweeps();
+        }
+        host.answer(waiter, outcome);
+    }
+
+    #[inline]
+    pub(super) fn intercepts_write(&self, op: &Op) -> bool {
+        let sequencer = self.model.sequencer();
+        sequencer.is_some_and(|sequencer| sequencer.intercepts_write(self.raft.term(), op))
+    }
+
+    /// Whether a read must go to [`Replica::enqueue`] first.
+    #[inline]
+    pub(crate) fn intercepts_read(&mut self, query: &Query, in_order: bool) -> bool {
+        let sequencer = self.model.sequencer();
+        sequencer.is_some_and(|sequencer| sequencer.may_intercept_read(self.raft.term(), query, in_order))
+            && {
+                let (model, shard) = self.lend();
+                let sequencer = model.sequencer_mut();
+                sequencer.is_some_and(|sequencer| sequencer.intercepts_read(&shard, query, in_order))
+            }
+    }
+
+    /// Takes a write for the next proposal, or leaves it to the sequencer if it must wait.
+    #[inline(always)]
+    pub(crate) fn take_in_turn(
+        &mut self,
+        host: &mut Host,
+        times: Times,
+        op: Op,
+        session: Option<SessionWrite>,
+        write: NewWrite,
+    ) {
+        if !self.intercepts_write(&op) {
+            return self.take_write(host, times, op, session, write);
+        }
+        let queued = QueuedWrite {
+            op,
+            session,
+            write,
+            since_us: times.mono_us,
+            version: self.descriptor.epoch.version,
+        };
+        self.enqueue(host, Waiting::Write(queued));
+    }
+
+    /// Leaves a request to the sequencer.
+    pub(crate) fn enqueue(&mut self, host: &mut Host, request: Waiting) {
+        self.with_sequencer(host, |sequencer, shard, _| sequencer.push(shard, request))
+            .expect("only a sequencer intercepts requests");
+        self.mark_dirty(host);
+    }
+
+    /// Whether this is a leader that has locked slots, or does not know yet that it has none (C5).
+    #[inline]
+    pub(crate) fn is_guarded(&self) -> bool {
+        let sequencer = self.model.sequencer();
+        sequencer.is_some_and(|sequencer| !sequencer.locks.is_open(self.raft.term())) && self.is_leader()
+    }
+
+    /// Whether the sequencer may have requests to release, or locks to update.
+    #[inline]
+    pub(crate) fn may_release(&self) -> bool {
+        self.model.sequencer().is_some_and(Sequencer::may_release) || self.is_guarded()
+    }
+
+    /// Whether clients are blocked on the shard's keys or in WAIT.
+    #[inline]
+    pub(crate) fn has_blocked(&self) -> bool {
+        self.model.sequencer().is_some_and(Sequencer::has_blocked)
+    }
+
+    /// Takes a write of the store itself for which nobody waits.
+    pub(crate) fn take_sweep(&mut self, host: &mut Host, times: Times, op: Op) {
+        self.take_in_turn(host, times, op, None, NewWrite::own());
+    }
+
+    /// Proposes the model's background work, if this replica leads.
+    pub(crate) fn work_in_background(
+        &mut self,
+        host: &mut Host,
+        times: Times,
+        number: u64,
+        steady_ms: u64,
+    ) -> Result<(), EngineError> {
+        if !self.serves() || self.raft.transferring_to().is_some() {
+            return Ok(());
+        }
+        let tick = Tick {
+            number,
+            steady_ms,
+            version: host.version.in_force(),
+            is_out_of_space: self.is_out_of_space(host, &Op::Walked { pass: 0, next: None }, times.wall_ms),
+        };
+        let (model, shard) = self.lend();
+        for op in model.background_work(host, &shard, tick)? {
+            self.take_sweep(host, times, op);
+        }
+        Ok(())
+    }
+
+    /// The interruption for requests that need the leader, with the store that leads if it is another one.
+    pub(crate) fn not_leader(&self) -> Interruption {
+        Interruption::LostLeadership(self.leader_store().filter(|_| !self.is_leader()))
+    }
+
+    /// Ends the waits of all requests that are not in the log. That includes reads that only wait for an index: the
+    /// entry that they wait for may never be committed.
+    pub(crate) fn interrupt(&mut self, host: &mut Host, cause: Interruption) {
+        self.with_sequencer(host, |sequencer, _, _| sequencer.interrupt(cause));
+        for read in self.raft.reads_mut().take_all() {
+            host.interrupt(Waiting::Read(read), cause);
+        }
+        self.forget_sweeps();
+    }
+
+    /// Ends the requests whose time is over.
+    pub(crate) fn time_out(&mut self, host: &mut Host, times: Times) {
+        let timeouts = host.timeouts(times);
+        self.end_late_writes(host, timeouts);
+        for read in self.raft.reads_mut().take_late(|read| read.has_expired(timeouts)) {
+            host.interrupt(
+                Waiting::Read(read),
+                Interruption::Timeout(Some(self.descriptor.shard)),
+            );
+        }
+        self.with_sequencer(host, |sequencer, shard, host| {
+            sequencer.tick(shard, times, timeouts);
+            let counts = sequencer.locks.take_counts();
+            host.counters.holds += counts.begun;
+            host.counters.holds_timed_out += counts.timed_out;
+            host.counters.requests_parked += counts.waited;
+        });
+    }
+}

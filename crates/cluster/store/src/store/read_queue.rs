@@ -1,0 +1,515 @@
+//! Serves reads from the applied state, and keeps those that cannot be answered at once (J1 to J3).
+//!
+//! A read that is long, or needs the disk, must not stall the reactor. It takes a view of the engine and becomes a job.
+//! Later reads do not wait for that job to take their own views, so the cold reads of a pipeline wait for the disk
+//! together. Only the *answers* of a connection are kept in order: an earlier read may still turn out too long for its
+//! client, and would have to be refused if a later one had passed it (rule 2 of `ordering_queues`).
+//!
+//! Leaders and followers both bring their reads here. [`ReadQueue::proceed`] is the one place that acts on what the
+//! model has said about a read.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_model_common::Budgeted;
+use quorate_proto::Outcome;
+use quorate_raft::{Index, Term};
+use quorate_storage::ShardId;
+use quorate_storage::engine::EngineError;
+
+use super::parts::Parts;
+use crate::api::{ClientOutcome, Refusal, RequestId};
+use crate::host::Host;
+use crate::model::rsm::CONTROLLER;
+use crate::model::{self, Found, Reading, Served};
+use crate::pending::deadlines::LONG_JOB_US;
+use crate::pending::jobs::{Awaited, JobKind, Wake};
+use crate::pending::waiters::{FollowerRead, Line, PendingRead, ReadPlace, Waiter};
+use crate::pending::waiting::{Interruption, Progress, Timeouts, Waiting};
+use crate::replica::Replica;
+use crate::time::Times;
+use crate::workers::notes::Note;
+
+/// Jobs of one kind that a worker's reads may have. Further reads go back, and come again with the next tick.
+const JOBS_MAX: usize = 4096;
+
+/// The budget of a medium job, as a multiple of the reactor's.
+const MEDIUM_FACTOR: u64 = 128;
+
+/// The reads of a worker that are jobs, and those that wait behind them.
+#[derive(Default)]
+pub(super) struct ReadQueue {
+    reads: BTreeMap<ReadPlace, (Reader, State)>,
+    /// The places of the reads in [`State::AwaitsWrite`]. Some of them may have moved on since.
+    awaiting_write: BTreeSet<ReadPlace>,
+    /// How many jobs the driver has, including those whose read has timed out.
+    jobs: BTreeMap<JobKind, usize>,
+    /// The number in the newest place.
+    last_number: u64,
+}
+
+/// A read, and the way by which its answer goes back.
+pub(super) enum Reader {
+    Leader(PendingRead, Leadership),
+    Follower {
+        read: FollowerRead,
+        since_us: u64,
+    },
+    /// A request that this node answers without a shard, such as the next page of a backup.
+    Unrouted {
+        id: RequestId,
+        since_us: u64,
+        deadline_us: u64,
+    },
+}
+
+/// The leadership under which a read was confirmed. An election or a split ends it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Leadership {
+    shard: ShardId,
+    term: Term,
+    version: u64,
+}
+
+enum State {
+    /// A job reads the rows. If it is not a short one, the tick in which it began is kept.
+    Job(Awaited<(Box<Reading>, Result<Found, EngineError>)>, Option<u64>),
+    /// The read is served again once `index` is applied, or at `tick` if that comes first.
+    AwaitsWrite { index: Index, tick: u64 },
+    /// The read waits only for the reads before it.
+    Ready(Served),
+}
+
+impl ReadQueue {
+    /// Serves a leader's read that is confirmed, and whose index is applied.
+    pub(super) fn serve(
+        &mut self,
+        parts: &mut Parts<'_>,
+        times: Times,
+        at: usize,
+        read: PendingRead,
+    ) -> Result<(), EngineError> {
+        let Some(read) = return_if_premature(parts, read) else {
+            return Ok(());
+        };
+        let descriptor = parts.shards[at].descriptor();
+        let shard = descriptor.shard;
+        // R2: the shard may have been split since the read came.
+        let served = match model::moved_address(descriptor, &read.query) {
+            Some(address) => {
+                let outcome = parts.shards.stale_epoch(at, Some(address));
+                parts.host.answer(read.waiter.retrying(read.request), outcome);
+                return Ok(());
+            }
+            None => parts.read(times, at, &read)?,
+        };
+        match served {
+            Served::Done(outcome) if self.reads.is_empty() => answer_at_leader(parts, shard, read, outcome),
+            served => {
+                let reader = Reader::Leader(read, Leadership::of(&parts.shards[at]));
+                self.submit(parts, times, reader, served);
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes a read that was served just now. It gets a place in its line if it needs a job or must follow one.
+    pub(super) fn submit(&mut self, parts: &mut Parts<'_>, times: Times, mut reader: Reader, served: Served) {
+        let line = reader.line();
+        let follows_job = reader.is_in_order() && self.first_of(line).is_some();
+        if !follows_job && !matches!(served, Served::Job(..)) {
+            return self.proceed(parts, times, None, reader, served);
+        }
+        if let Reader::Leader(read, _) = &mut reader {
+            read.keep_time(times.wall_ms);
+        }
+        self.last_number += 1;
+        let place = (line, self.last_number);
+        self.proceed(parts, times, Some(place), reader, served);
+        self.answer_in_order(parts, times, place);
+    }
+
+    /// Does what `served` asks for. A read with a `place` keeps it, whatever it has to wait for. A read without one is
+    /// answered, or waits in its replica, where later reads may pass it.
+    fn proceed(
+        &mut self,
+        parts: &mut Parts<'_>,
+        times: Times,
+        place: Option<ReadPlace>,
+        reader: Reader,
+        served: Served,
+    ) {
+        let leader = reader.leader(parts).map(|(at, _)| at);
+        let host = &mut *parts.host;
+        let (place, reader, state) = match (served, place, reader, leader) {
+            (Served::Job(reading, kind), Some(place), reader, _) => {
+                (place, reader, self.begin_job(host, place, reading, kind))
+            }
+            (served @ (Served::Done(_) | Served::ForSequencer), Some(place), reader, _) => {
+                (place, reader, State::Ready(served))
+            }
+            (Served::Done(outcome), None, reader, _) => return reader.answer(parts, outcome),
+            (Served::ForSequencer, None, Reader::Leader(read, _), Some(at)) => {
+                parts.shards[at]
+                    .with_sequencer(host, |sequencer, shard, _| sequencer.serve(shard, times, read));
+                return parts.shards[at].mark_dirty(host);
+            }
+            (Served::After(index, write), place, Reader::Leader(mut read, leadership), Some(at)) => {
+                let replica = &mut parts.shards[at];
+                if let Some(op) = write {
+                    let taken = replica.take_own_write(host, times, *op);
+                    assert_eq!(taken, index, "a read waits for the write that it has caused");
+                }
+                read.has_awaited_write = true;
+                let Some(place) = place else {
+                    return replica
+                        .raft
+                        .reads_mut()
+                        .wait_for(index, read.overtakable(times.wall_ms));
+                };
+                // Raft may refuse the write, and then the index may never be applied.
+                let tick = host.ticks() + u64::from(host.options.election_ticks);
+                (
+                    place,
+                    Reader::Leader(read, leadership),
+                    State::AwaitsWrite { index, tick },
+                )
+            }
+            (Served::Behind(write), place, Reader::Leader(mut read, leadership), Some(at)) => {
+                let replica = &mut parts.shards[at];
+                read.has_awaited_write = true;
+                let Some(place) = place else {
+                    return replica.enqueue(host, Waiting::Read(read.overtakable(times.wall_ms)));
+                };
+                // The read must keep its place here, so only the write that it needs goes to the sequencer.
+                if let Some(op) = write {
+                    replica.take_sweep(host, times, *op);
+                }
+                let (index, tick) = (replica.applied().index.next(), host.ticks() + 1);
+                (
+                    place,
+                    Reader::Leader(read, leadership),
+                    State::AwaitsWrite { index, tick },
+                )
+            }
+            (Served::ForSequencer | Served::After(..) | Served::Behind(_), place, reader, _) => {
+                return self.proceed(parts, times, place, reader, Served::ELSEWHERE);
+            }
+            (Served::Job(..), None, ..) | (Served::Reading(_), ..) => {
+                unreachable!("a reading is run before it comes here, and a job has a place")
+            }
+        };
+        if matches!(state, State::AwaitsWrite { .. }) {
+            self.awaiting_write.insert(place);
+        }
+        self.reads.insert(place, (reader, state));
+    }
+
+    fn begin_job(
+        &mut self,
+        host: &mut Host,
+        place: ReadPlace,
+        reading: Box<Reading>,
+        kind: JobKind,
+    ) -> State {
+        let jobs = self.jobs.entry(kind).or_default();
+        if *jobs >= JOBS_MAX {
+            return State::Ready(Served::ELSEWHERE);
+        }
+        *jobs += 1;
+        let rows = match kind {
+            JobKind::Short => host.options.work_rows_max,
+            JobKind::Medium => host.options.work_rows_max.saturating_mul(MEDIUM_FACTOR),
+            JobKind::Long | JobKind::Apply | JobKind::Background => u64::MAX,
+        };
+        let job = host.begin_job(kind, Wake::Read(place, kind), move || {
+            let found = reading.run(&Budgeted::waiting(reading.view(), rows));
+            (reading, found)
+        });
+        State::Job(job, (kind != JobKind::Short).then(|| host.ticks()))
+    }
+
+    /// Takes the result of a read's job. A job that has run out of its budget is followed by one of the next larger kind.
+    pub(super) fn job_ended(
+        &mut self,
+        parts: &mut Parts<'_>,
+        times: Times,
+        place: ReadPlace,
+        kind: JobKind,
+    ) -> Result<(), EngineError> {
+        *self.jobs.entry(kind).or_default() -= 1;
+        // Otherwise the read has ended, or was served again.
+        if let Some((_, State::Job(job, _))) = self.reads.get(&place)
+            && let Some((reading, found)) = job.take()
+            && let Some((reader, _)) = self.reads.remove(&place)
+        {
+            let served = match (found, kind) {
+                (Err(error), JobKind::Short) if error.is_postponed() => Served::Job(reading, JobKind::Medium),
+                (Err(error), JobKind::Medium) if error.is_postponed() => Served::Job(reading, JobKind::Long),
+                (Err(error), _) => parts.host.fail_read(error)?,
+                (Ok(found), _) => {
+                    parts.conclude(times, reader.leader(parts), reader.bytes_max(), &reading, found)
+                }
+            };
+            self.proceed(parts, times, Some(place), reader, served);
+            self.answer_in_order(parts, times, place);
+        }
+        Ok(())
+    }
+
+    /// Serves the reads that a replica has confirmed and whose index it has applied, and those here whose write is applied.
+    pub(super) fn serve_applied(
+        &mut self,
+        parts: &mut Parts<'_>,
+        times: Times,
+        at: usize,
+    ) -> Result<(), EngineError> {
+        let applied = parts.shards[at].applied().index;
+        while let Some(reads) = parts.shards[at].raft.reads_mut().take_ready(applied) {
+            for read in reads {
+                self.serve(parts, times, at, read)?;
+            }
+        }
+        if !self.awaiting_write.is_empty() {
+            self.serve_again(parts, times)?;
+        }
+        Ok(())
+    }
+
+    /// Serves the reads in [`State::AwaitsWrite`] that are due.
+    fn serve_again(&mut self, parts: &mut Parts<'_>, times: Times) -> Result<(), EngineError> {
+        for first in std::mem::take(&mut self.awaiting_write) {
+            let Some(waiting @ (_, State::AwaitsWrite { .. })) = self.reads.get(&first) else {
+                continue;
+            };
+            if still_awaits_write(parts, waiting) {
+                self.awaiting_write.insert(first);
+                continue;
+            }
+            // J3: the reads after it are served again too, or they would show an older state than it does.
+            let later = (self.after(first))
+                .filter(|(_, later)| later.0.is_in_order() && !still_awaits_write(parts, later))
+                .map(|(place, _)| *place);
+            for place in Vec::from_iter([first].into_iter().chain(later)) {
+                if let Some((reader, _)) = self.reads.remove(&place) {
+                    let served = match reader.leader(parts) {
+                        Some((at, read)) => parts.read(times, at, read)?,
+                        None => Served::ELSEWHERE,
+                    };
+                    self.proceed(parts, times, Some(place), reader, served);
+                }
+            }
+            self.answer_in_order(parts, times, first);
+        }
+        Ok(())
+    }
+
+    /// Answers the read at `place` if it is ready and need not wait for others, and then those that have waited for it.
+    fn answer_in_order(&mut self, parts: &mut Parts<'_>, times: Times, place: ReadPlace) {
+        let mut next = Some(place);
+        while let Some(place) = next
+            && let Some((reader, State::Ready(_))) = self.reads.get(&place)
+            && (!reader.is_in_order() || self.first_of(place.0) == Some(place))
+            && let Some((reader, State::Ready(served))) = self.reads.remove(&place)
+        {
+            let reader = match reader {
+                Reader::Leader(read, leadership) => {
+                    return_if_premature(parts, read).map(|read| Reader::Leader(read, leadership))
+                }
+                reader => Some(reader),
+            };
+            if let Some(reader) = reader {
+                self.proceed(parts, times, None, reader, served);
+            }
+            next = self.first_of(place.0);
+        }
+    }
+
+    /// Ends the reads whose time is over, and retries those that have waited long enough for a write.
+    pub(super) fn tick(&mut self, parts: &mut Parts<'_>, times: Times) -> Result<(), EngineError> {
+        let (timeouts, mut expired) = (parts.host.timeouts(times), Vec::new());
+        for (place, (reader, state)) in &mut self.reads {
+            // A read that is slow because it is large gets more time: another attempt would only begin anew.
+            if let (Reader::Leader(read, _), State::Job(_, Some(since))) = (&mut *reader, state)
+                && (parts.host.ticks() - *since) * timeouts.tick_us > LONG_JOB_US
+            {
+                parts
+                    .host
+                    .prolong(&read.waiter, &mut read.deadline_us, times.mono_us);
+            }
+            if reader.has_expired(timeouts) {
+                expired.push(*place);
+            }
+        }
+        for place in expired {
+            if let Some((reader, _)) = self.reads.remove(&place) {
+                reader.interrupt(parts, Interruption::Timeout(None));
+            }
+            if let Some(first) = self.first_of(place.0) {
+                self.answer_in_order(parts, times, first);
+            }
+        }
+        self.serve_again(parts, times)
+    }
+
+    /// Ends all reads. Lost leadership and splits need no such call: a view that was taken before them is still valid.
+    pub(super) fn shut_down(&mut self, parts: &mut Parts<'_>) {
+        for (reader, _) in std::mem::take(&mut self.reads).into_values() {
+            reader.interrupt(parts, Interruption::Shutdown);
+        }
+    }
+
+    fn first_of(&self, line: Line) -> Option<ReadPlace> {
+        self.after((line, 0)).next().map(|(place, _)| *place)
+    }
+
+    fn after(&self, (line, number): ReadPlace) -> impl Iterator<Item = (&ReadPlace, &(Reader, State))> {
+        self.reads.range((line, number + 1)..=(line, u64::MAX))
+    }
+}
+
+impl Leadership {
+    fn of(replica: &Replica) -> Self {
+        Self {
+            shard: replica.descriptor().shard,
+            term: replica.raft.term(),
+            version: replica.descriptor().epoch.version,
+        }
+    }
+}
+
+impl Reader {
+    /// A forwarded read does not name its connection, so all reads that may be of one connection share a line.
+    fn line(&self) -> Line {
+        match self {
+            Self::Leader(read, Leadership { shard, .. }) => {
+                match (&read.waiter, model::slot_of_query(&read.query)) {
+                    (Waiter::Client(ticket), _) => Line::OrderingQueue(ticket.ordering_queue),
+                    (Waiter::Peer { store, .. }, Some(slot)) if *shard != CONTROLLER => {
+                        Line::Slot(*store, slot)
+                    }
+                    (Waiter::Peer { store, .. }, _) => Line::Shard(*store, *shard),
+                    (Waiter::Session(_) | Waiter::None | Waiter::SetBatch(_), _) => Line::None,
+                }
+            }
+            Self::Follower { read, .. } => Line::Following(read.worker, read.ordering_queue),
+            Self::Unrouted { .. } => Line::None,
+        }
+    }
+
+    /// Whether an earlier read of its line may be of its own connection.
+    fn is_in_order(&self) -> bool {
+        match self {
+            Self::Leader(read, _) => read.in_order,
+            Self::Follower { .. } => true,
+            Self::Unrouted { .. } => false,
+        }
+    }
+
+    fn bytes_max(&self) -> Option<u32> {
+        match self {
+            Self::Leader(read, _) => read.bytes_max,
+            Self::Follower { read, .. } => read.bytes_max,
+            Self::Unrouted { .. } => None,
+        }
+    }
+
+    fn has_expired(&self, timeouts: Timeouts) -> bool {
+        match self {
+            Self::Leader(read, _) => read.has_expired(timeouts),
+            Self::Follower { read, since_us } => timeouts.has_expired(*since_us, read.deadline_us),
+            Self::Unrouted {
+                since_us,
+                deadline_us,
+                ..
+            } => timeouts.has_expired(*since_us, *deadline_us),
+        }
+    }
+
+    /// The place of the replica that has confirmed the read, unless it was deposed or split since.
+    fn leader(&self, parts: &Parts<'_>) -> Option<(usize, &PendingRead)> {
+        let Self::Leader(read, leadership) = self else {
+            return None;
+        };
+        let at = parts.shards.find(leadership.shard)?;
+        (parts.shards[at].serves() && Leadership::of(&parts.shards[at]) == *leadership).then_some((at, read))
+    }
+
+    fn interrupt(self, parts: &mut Parts<'_>, cause: Interruption) {
+        match self {
+            Self::Leader(read, _) => parts.host.interrupt(Waiting::Read(read), cause),
+            Self::Unrouted { id, .. } if cause == Interruption::Shutdown => {
+                let outcome = ClientOutcome::NotApplied(Refusal::ShuttingDown);
+                parts.host.out.replies.push((id, outcome));
+            }
+            reader => reader.answer(parts, cause.outcome(Progress::NotProposed)),
+        }
+    }
+
+    fn answer(self, parts: &mut Parts<'_>, outcome: Outcome) {
+        match self {
+            Self::Leader(read, leadership) => answer_at_leader(parts, leadership.shard, read, outcome),
+            Self::Follower { read, .. } => answer_at_follower(parts, &read, outcome),
+            Self::Unrouted { id, .. } => {
+                let outcome = match outcome {
+                    Outcome::Done(answer) => ClientOutcome::Done(answer),
+                    Outcome::Late { .. } => ClientOutcome::NotApplied(Refusal::Behind),
+                    _ => ClientOutcome::NotApplied(Refusal::Busy),
+                };
+                parts.host.out.replies.push((id, outcome));
+            }
+        }
+    }
+}
+
+#[inline(always)]
+fn answer_at_leader(parts: &mut Parts<'_>, shard: ShardId, read: PendingRead, outcome: Outcome) {
+    match (outcome, read.request) {
+        // The read goes back to its ordering queue at once, so that the next read of its connection finds it there.
+        (outcome @ (Outcome::TooLong(_) | Outcome::NotLeader { .. }), Some(routed)) => {
+            parts.requests.attempt_ended_here(parts.host, *routed, outcome);
+        }
+        // The removal of an expired key may have published an event.
+        (outcome @ Outcome::Done(_), _) if read.has_awaited_write => {
+            parts.answer_behind_messages(shard, read.waiter, outcome, read.deadline_us);
+        }
+        (outcome, _) => parts.host.answer(read.waiter, outcome),
+    }
+}
+
+/// Passes the outcome to the worker of the read's client. Without an outcome, that worker asks the leader.
+fn answer_at_follower(parts: &mut Parts<'_>, read: &FollowerRead, outcome: Outcome) {
+    let host = &mut *parts.host;
+    let outcome = Some(outcome).filter(|outcome| !matches!(outcome, Outcome::NotLeader { .. }));
+    match outcome {
+        Some(Outcome::Done(_)) if read.may_be_stale => host.counters.reads_stale += 1,
+        Some(Outcome::Done(_)) => host.counters.reads_by_follower += 1,
+        _ => {}
+    }
+    if read.worker == host.worker().number {
+        parts.requests.follower_answered(host, read.id, outcome);
+    } else {
+        host.team
+            .tell(read.worker, Note::FollowerAnswer(read.id, outcome));
+    }
+}
+
+/// Sends a read back if an earlier request of its connection has to be tried again (rule 5 of `ordering_queues`).
+/// Returns any other read.
+#[inline(always)]
+fn return_if_premature(parts: &mut Parts<'_>, read: PendingRead) -> Option<PendingRead> {
+    match read.request {
+        Some(routed) if parts.requests.is_premature(&routed) => {
+            parts.requests.return_premature(parts.host, *routed, 0);
+            None
+        }
+        _ => Some(read),
+    }
+}
+
+fn still_awaits_write(parts: &Parts<'_>, (reader, state): &(Reader, State)) -> bool {
+    let State::AwaitsWrite { index, tick } = *state else {
+        return false;
+    };
+    let lacks_write = |(at, _): (usize, _)| parts.shards[at].applied().index < index;
+    parts.host.ticks() < tick && reader.leader(parts).is_some_and(lacks_write)
+}
