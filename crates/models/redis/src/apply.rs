@@ -9,11 +9,7 @@ use crate::gc::databases::{sweep_due, sweep_garbage};
 use crate::gc::elements::sweep_elements;
 use crate::key_stats::Index;
 use crate::keys::Keys;
-use crate::layout::Space;
-use crate::layout::generations::Generations;
-use crate::layout::location::Location;
-use crate::layout::times::EntryTime;
-use crate::layout::walk::Walk;
+use crate::layout::{EntryTime, Generations, Location, Space, Walk};
 use crate::txn::Txn;
 use crate::{commands, ops};
 

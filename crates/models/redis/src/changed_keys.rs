@@ -3,8 +3,7 @@
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
-use crate::layout::databases::Databases;
-use crate::layout::{HEADER_BYTES, Space, unsharded};
+use crate::layout::{Databases, HEADER_BYTES, Space, unsharded};
 use crate::txn::Txn;
 use crate::waits::{Changed, changed};
 

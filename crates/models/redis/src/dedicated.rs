@@ -10,8 +10,7 @@ use quorate_storage::engine::{EngineError, View};
 
 use crate::commands;
 use crate::commands::functions::is_on_libraries;
-use crate::layout::Space;
-use crate::layout::databases::Databases;
+use crate::layout::{Databases, Space};
 use crate::scripts::{ScriptCall, ScriptMode};
 use crate::txn::Txn;
 

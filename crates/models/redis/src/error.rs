@@ -22,8 +22,6 @@ impl Failure {
     pub const NOT_A_FLOAT: Self = Self::new("ERR value is not a valid float");
     /// An index is out of range.
     pub const OUT_OF_RANGE: Self = Self::new("ERR index out of range");
-    /// A count is negative.
-    pub const NOT_POSITIVE: Self = Self::new("ERR value is out of range, must be positive");
     /// The command requires a key that does not exist.
     pub const NO_SUCH_KEY: Self = Self::new("ERR no such key");
     /// The result does not fit into 64 bits.

@@ -112,9 +112,8 @@ pub use layout::unsharded::ranges as database_ranges;
 pub use layout::value::{Kind, Stored};
 pub use layout::{
     DATABASES_SLOT, KEY_BYTES_MAX, Space, Spaces, VALUE_BYTES_MAX, answer_range, buried_range, control_key,
-    control_range, data_key, data_range, data_slots, element_range, expiry_key, expiry_range,
-    generations_range, own_elements, own_keys, scan_position, session_range, slot_of, slot_of_data_key,
-    slot_ranges,
+    control_range, data_key, data_range, element_range, expiry_key, expiry_range, generations_range,
+    own_elements, own_keys, scan_position, session_range, slot_of, slot_of_data_key, slot_ranges,
 };
 pub use ops::resolve;
 pub use query::{Read, query, query_counting};

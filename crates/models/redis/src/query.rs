@@ -9,11 +9,7 @@ use crate::counts::KeyCounts;
 use crate::error::Stop;
 use crate::keys::Keys;
 use crate::keys::strings::{self, sub_range};
-use crate::layout::generations::Generations;
-use crate::layout::location::Location;
-use crate::layout::times::{Clock, ReadTime};
-use crate::layout::value::{Kind, Stored};
-use crate::layout::{Space, Spaces, data_key};
+use crate::layout::{Clock, Generations, Kind, Location, ReadTime, Space, Spaces, Stored, data_key};
 use crate::ops::scan::scan;
 use crate::txn::Txn;
 

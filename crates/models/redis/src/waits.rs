@@ -10,11 +10,7 @@ use quorate_storage::engine::EngineError;
 use crate::commands::{self, Spec};
 use crate::error::Stop;
 use crate::keys::Keys;
-use crate::layout::generations::Generations;
-use crate::layout::location::Location;
-use crate::layout::times::EntryTime;
-use crate::layout::value::malformed;
-use crate::layout::{self, Space, Spaces, unsharded};
+use crate::layout::{self, EntryTime, Generations, Location, Space, Spaces, malformed, unsharded};
 use crate::txn::Txn;
 
 /// What a changed row means for blocked clients and watches.

@@ -13,12 +13,9 @@ use quorate_storage::engine::{EngineError, View};
 use crate::collections::stream::Stream;
 use crate::collections::{Collection, Hash, List, Members, SortedSet, score_of};
 use crate::keys::Keys;
-use crate::layout::databases::DATABASES;
-use crate::layout::generations::Generations;
-use crate::layout::location::Location;
-use crate::layout::times::ReadTime;
-use crate::layout::value::{Kind, Stored, malformed};
-use crate::layout::{DATABASES_SLOT, Spaces, slot_of};
+use crate::layout::{
+    DATABASES, DATABASES_SLOT, Generations, Kind, Location, ReadTime, Spaces, Stored, malformed, slot_of,
+};
 use crate::txn::{Order, Txn};
 
 /// The limits of a page. Only a single oversized item can exceed them.

@@ -5,8 +5,7 @@ use quorate_proto::{Content, PAGE_ROWS_MAX, Record};
 
 use crate::collections::FIELD_DEADLINE_MS_MAX;
 use crate::collections::stream::Piece;
-use crate::layout::databases::DATABASES;
-use crate::layout::{DATABASES_SLOT, KEY_BYTES_MAX, VALUE_BYTES_MAX, slot_of};
+use crate::layout::{DATABASES, DATABASES_SLOT, KEY_BYTES_MAX, VALUE_BYTES_MAX, slot_of};
 
 /// The slot whose shard has the record's key.
 #[must_use]

@@ -4,11 +4,8 @@ use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
 use crate::error::{Failure, Stop};
-use crate::keys::Keys;
-use crate::keys::events::Class;
-use crate::layout::slot_of;
-use crate::layout::times::Clock;
-use crate::layout::value::{Kind, Stored};
+use crate::keys::{Class, Keys};
+use crate::layout::{Clock, Kind, Stored, slot_of};
 
 /// A type of collection.
 pub(crate) trait Collection: Default {

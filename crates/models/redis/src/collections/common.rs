@@ -3,8 +3,7 @@
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
-use crate::layout::value::malformed;
-use crate::layout::{LARGE, SMALL};
+use crate::layout::{LARGE, SMALL, malformed};
 
 /// The most elements in a small collection.
 pub(super) const SMALL_ELEMENTS_MAX: usize = 128;

@@ -6,10 +6,8 @@ use quorate_storage::engine::EngineError;
 
 use super::{Collection as _, Hash, Opened};
 use crate::error::{Done, Failure, Stop};
-use crate::keys::events::Class;
-use crate::keys::{Keys, Time};
-use crate::layout::slot_of;
-use crate::layout::value::Stored;
+use crate::keys::{Class, Keys, Time};
+use crate::layout::{Stored, slot_of};
 
 /// The most expired fields that one sweep removes, over all its hashes.
 pub(crate) const FIELDS_SWEPT: usize = 1024;

@@ -17,9 +17,8 @@ use quorate_storage::engine::EngineError;
 
 use super::{Collection, Live, Members, SortedSet};
 use crate::keys::Keys;
-use crate::layout::WITH_DEADLINES;
-use crate::layout::field_times::{FieldTimes, NEVER};
-use crate::layout::value::{Kind, malformed};
+use crate::layout::field_times::NEVER;
+use crate::layout::{FieldTimes, Kind, WITH_DEADLINES, malformed};
 use crate::txn::Order;
 
 /// The latest possible deadline of a field, as in Redis. A score represents it exactly.

@@ -14,7 +14,7 @@ use quorate_storage::engine::EngineError;
 use super::common::{SMALL_BYTES_MAX, SMALL_ELEMENTS_MAX, begin_small, to_copy};
 use super::{Collection, ROWS_SWEPT, Rows, split_encoding};
 use crate::keys::Keys;
-use crate::layout::value::{Kind, malformed};
+use crate::layout::{Kind, malformed};
 use crate::txn::Order;
 
 /// The position of the first element pushed, which leaves ample space on both sides.

@@ -11,7 +11,7 @@ use super::members::{Member, Positions, one_by_one, position};
 use super::sorted_set::Ranks;
 use super::{Members, SortedSet};
 use crate::keys::Keys;
-use crate::layout::value::malformed;
+use crate::layout::malformed;
 use crate::txn::Order;
 
 /// After this many random picks have hit expired fields, any live field is accepted.

@@ -22,7 +22,7 @@ use super::common::{SMALL_BYTES_MAX, SMALL_ELEMENTS_MAX, begin_small, flattened,
 use super::rehash::{POSITIONS, Rehash, width_of};
 use super::{Rows, split_encoding};
 use crate::keys::Keys;
-use crate::layout::value::malformed;
+use crate::layout::malformed;
 
 pub(super) use super::rehash::POSITION_BYTES;
 

@@ -14,7 +14,7 @@ use quorate_storage::engine::{EngineError, Pair};
 use super::Rows;
 use super::rows::TOMBSTONES_MIN;
 use crate::keys::Keys;
-use crate::layout::value::malformed;
+use crate::layout::malformed;
 use crate::txn::Order;
 
 pub(super) const POSITION_BYTES: usize = 6;

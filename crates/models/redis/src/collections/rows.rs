@@ -4,8 +4,7 @@ use bytes::Bytes;
 use quorate_storage::engine::{EngineError, Pairs};
 
 use crate::keys::Keys;
-use crate::layout::LARGE;
-use crate::layout::value::malformed;
+use crate::layout::{LARGE, malformed};
 use crate::txn::Order;
 
 /// Generation, and the counts of changes and of removals.

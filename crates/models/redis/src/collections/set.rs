@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
 use super::{Collection, Members};
-use crate::layout::value::Kind;
+use crate::layout::Kind;
 
 /// A set: members whose values are empty.
 #[derive(Default, Debug)]

@@ -4,8 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::Words;
-use crate::error::Failure;
+use super::{Failure, Words};
 use crate::text::integer;
 
 /// A command's arguments. The first one is its name.

@@ -6,14 +6,10 @@ pub(super) mod scan;
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
-use super::{Args, Function, commands, limits};
-use crate::error::{Done, Failure, Stop};
-use crate::keys::Keys;
-use crate::keys::events::Class;
-use crate::keys::string_edit::Edit;
+use super::{Args, Done, Failure, Function, Stop, commands, limits};
 use crate::keys::strings::value;
-use crate::layout::VALUE_BYTES_MAX;
-use crate::layout::value::Stored;
+use crate::keys::{Class, Edit, Keys};
+use crate::layout::{Stored, VALUE_BYTES_MAX};
 use crate::text::integer;
 
 commands! {

@@ -7,11 +7,9 @@
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
-use super::{Args, Function, commands, list, sorted_set};
+use super::{Args, Done, Failure, Function, commands, list, sorted_set};
 use crate::collections::{End, List};
-use crate::error::{Done, Failure};
-use crate::keys::Keys;
-use crate::keys::events::Class;
+use crate::keys::{Class, Keys};
 use crate::text::decimal;
 use crate::txn::Order;
 

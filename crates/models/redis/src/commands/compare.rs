@@ -3,12 +3,10 @@
 use quorate_proto::ReplyWriter;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Args, Function, commands};
-use crate::error::{Done, Failure, Stop};
-use crate::keys::Keys;
-use crate::keys::events::Class;
+use super::{Args, Done, Failure, Function, Stop, commands};
 use crate::keys::strings::value;
-use crate::layout::value::{Kind, Stored};
+use crate::keys::{Class, Keys};
+use crate::layout::{Kind, Stored};
 
 commands! {
     for Function { group: "string", acl: "string" }

@@ -2,8 +2,7 @@
 
 use quorate_proto::{ReplyWriter, Token};
 
-use super::{Args, Function, commands};
-use crate::error::Done;
+use super::{Args, Done, Function, commands};
 use crate::keys::Keys;
 
 commands! {

@@ -3,11 +3,9 @@
 
 use quorate_proto::ReplyWriter;
 
-use super::{Args, Function, commands};
-use crate::error::{Done, Failure, Stop};
-use crate::keys::Keys;
-use crate::keys::events::Class;
-use crate::layout::databases::{DATABASES, Databases};
+use super::{Args, Done, Failure, Function, Stop, commands};
+use crate::keys::{Class, Keys};
+use crate::layout::{DATABASES, Databases};
 use crate::text::integer;
 
 commands! {
@@ -40,7 +38,7 @@ commands! {
 
     /// Swaps two Redis databases
     "swapdb" "index1:int index2:int" => swap {
-        // It never swaps database 0, and the others are in one shard.
+        // SWAPDB never swaps database 0, and the other databases are in one shard.
         arity: 3, flags: "write fast", route: ToDatabases, databases: Some(|_| 1..3), is_audited: true,
         order: Announces, replaces_databases: true, is_common_to_databases: true, reach: Some(|_| Reach::Database(1)),
         feature: Databases, since: "4.0.0",

@@ -10,8 +10,7 @@ use quorate_proto::{Answer, Feature, ReplyWriter, Run};
 
 use super::corrected::MARK;
 use super::spec::Reach;
-use super::{Args, find, limits, table, unmark, unmarked};
-use crate::error::{Done, Failure, Stop};
+use super::{Args, Done, Failure, Stop, find, limits, table, unmark, unmarked};
 use crate::keys::Keys;
 use crate::keys::misses::is_missed_element;
 use crate::meter::Meter;

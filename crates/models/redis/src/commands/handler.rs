@@ -3,8 +3,7 @@
 use quorate_proto::ReplyWriter;
 
 use super::spec::{Command, Route};
-use super::{Args, short};
-use crate::error::Done;
+use super::{Args, Done, short};
 use crate::keys::Keys;
 
 /// The function that implements a command.

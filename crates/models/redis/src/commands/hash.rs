@@ -8,9 +8,8 @@ use quorate_proto::ReplyWriter;
 
 use super::limits::check_reply;
 use super::read_all::whole;
-use super::{Args, Function, commands, scan};
+use super::{Args, Done, Failure, Function, commands, scan};
 use crate::collections::Hash;
-use crate::error::{Done, Failure};
 use crate::keys::Keys;
 use crate::layout::slot_of;
 use crate::text::{decimal, integer};

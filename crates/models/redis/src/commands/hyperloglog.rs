@@ -12,11 +12,9 @@ use quorate_proto::ReplyWriter;
 
 use self::hash::REGISTERS;
 use self::sketch::{Sketch, estimate};
-use super::{Args, Function, commands};
-use crate::error::{Done, Stop};
-use crate::keys::Keys;
-use crate::keys::events::Class;
-use crate::layout::value::Stored;
+use super::{Args, Done, Function, Stop, commands};
+use crate::keys::{Class, Keys};
+use crate::layout::Stored;
 
 commands! {
     for Function { group: "hyperloglog", acl: "hyperloglog" }

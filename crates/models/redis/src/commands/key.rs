@@ -7,14 +7,11 @@ use quorate_proto::{ExpireCondition, Op, Query, ReplyWriter};
 
 use super::database::copy_target;
 use super::time::Unit;
-use super::{Args, Function, Parsed, Request, Words, commands};
+use super::{Args, Done, Failure, Function, Parsed, Request, Stop, Words, commands};
 use crate::collections::stream::Stream;
 use crate::collections::{Collection, Hash, List, Members, Set, SortedSet};
-use crate::error::{Done, Failure, Stop};
-use crate::keys::Keys;
-use crate::keys::events::Class;
-use crate::layout::slot_of;
-use crate::layout::value::{Kind, Stored};
+use crate::keys::{Class, Keys};
+use crate::layout::{Kind, Stored, slot_of};
 use crate::text::integer;
 use crate::txn::Order;
 

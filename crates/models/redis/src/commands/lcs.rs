@@ -6,8 +6,7 @@ use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
 use self::table::Match;
-use super::{Args, Function, commands};
-use crate::error::{Done, Failure, Stop};
+use super::{Args, Done, Failure, Function, Stop, commands};
 use crate::keys::Keys;
 
 commands! {

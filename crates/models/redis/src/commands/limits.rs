@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
-use crate::error::Failure;
+use super::Failure;
 use crate::keys::Keys;
 use crate::layout::VALUE_BYTES_MAX;
 use crate::meter::Meter;

@@ -8,11 +8,9 @@ use quorate_proto::ReplyWriter;
 use super::args::span;
 use super::limits::check_reply;
 use super::read_all::whole;
-use super::{Args, Function, commands};
+use super::{Args, Done, Failure, Function, Stop, commands};
 use crate::collections::{End, List};
-use crate::error::{Done, Failure, Stop};
-use crate::keys::Keys;
-use crate::keys::events::Class;
+use crate::keys::{Class, Keys};
 use crate::layout::slot_of;
 use crate::txn::Order;
 

@@ -5,8 +5,7 @@ use bytes::Bytes;
 use quorate_proto::{Answer, ReplyWriter, ScanIn, ScanPosition};
 use quorate_request::SLOTS;
 
-use super::{Args, Function, Words, commands};
-use crate::error::{Done, Failure, Stop};
+use super::{Args, Done, Failure, Function, Stop, Words, commands};
 use crate::key_stats;
 use crate::keys::Keys;
 use crate::ops::scan::scan_location;

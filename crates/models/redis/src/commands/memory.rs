@@ -3,12 +3,11 @@
 use quorate_proto::ReplyWriter;
 use quorate_storage::engine::EngineError;
 
-use super::{Args, Function, commands};
+use super::{Args, Done, Failure, Function, Stop, commands};
 use crate::collections::stream::{Id, Stream};
 use crate::collections::{Hash, List, Members, Set, SortedSet};
-use crate::error::{Done, Failure, Stop};
 use crate::keys::Keys;
-use crate::layout::value::{Kind, generations_of};
+use crate::layout::{Kind, generations_of};
 use crate::txn::Order;
 
 commands! {

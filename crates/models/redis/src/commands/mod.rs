@@ -40,6 +40,7 @@ mod string;
 mod table;
 mod time;
 
+pub(crate) use crate::error::Done;
 pub use crate::error::{Failure, Stop};
 pub(crate) use args::Args;
 pub use blocking::timeout_ms;

@@ -4,14 +4,11 @@
 use quorate_proto::{Query, Reply, ReplyWriter, Run};
 use quorate_storage::engine::{EngineError, View};
 
-use super::Args;
 use super::read_all::write;
+use super::{Args, Stop};
 use crate::counts::KeyCounts;
-use crate::error::Stop;
 use crate::keys::Keys;
-use crate::layout::Spaces;
-use crate::layout::generations::Generations;
-use crate::layout::times::ReadTime;
+use crate::layout::{Generations, ReadTime, Spaces};
 use crate::txn::Txn;
 
 /// A part ends once it has this many bytes.

@@ -4,8 +4,7 @@
 use bytes::Bytes;
 use quorate_proto::{Publication, ReplyWriter};
 
-use super::{Args, Function, commands};
-use crate::error::{Done, Failure};
+use super::{Args, Done, Failure, Function, commands};
 use crate::keys::Keys;
 use crate::text::integer;
 

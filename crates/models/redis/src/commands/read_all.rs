@@ -6,11 +6,10 @@ use std::ops::Range;
 use quorate_proto::ReplyWriter;
 use quorate_storage::engine::EngineError;
 
-use super::Args;
 use super::args::span;
 use super::limits::{REPLY_BYTES_MAX, REPLY_TOO_LONG};
+use super::{Args, Done, Stop};
 use crate::collections::{Hash, List, Set};
-use crate::error::{Done, Stop};
 use crate::keys::Keys;
 use crate::txn::Order;
 

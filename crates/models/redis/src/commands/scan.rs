@@ -7,10 +7,9 @@ use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 use quorate_random::Rng;
 
-use super::Args;
 use super::limits::check_reply;
+use super::{Args, Failure, Stop};
 use crate::collections::{Collection, Live};
-use crate::error::{Failure, Stop};
 use crate::keys::Keys;
 use crate::text::glob::{glob_match_within, match_rows};
 

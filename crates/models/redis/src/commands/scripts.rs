@@ -7,8 +7,7 @@
 use bytes::Bytes;
 use quorate_proto::{Reply, ReplyWriter, Token};
 
-use super::{Args, Function, commands, hash, key};
-use crate::error::{Done, Failure, Stop};
+use super::{Args, Done, Failure, Function, Stop, commands, hash, key};
 use crate::keys::Keys;
 use crate::layout::databases::location_of_scripts;
 

@@ -4,12 +4,9 @@ use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
 use super::read_all::whole;
-use super::{Args, Function, commands, scan};
+use super::{Args, Done, Failure, Function, Stop, commands, scan};
 use crate::collections::Set;
-use crate::error::{Done, Failure, Stop};
-use crate::keys::Keys;
-use crate::keys::events::Class;
-use crate::keys::misses::absent_if_missed;
+use crate::keys::{Class, Keys, absent_if_missed};
 use crate::layout::slot_of;
 
 commands! {

@@ -6,8 +6,7 @@
 
 use quorate_proto::{Answer, Query, ReplyWriter};
 
-use super::Request;
-use crate::error::{Done, Failure};
+use super::{Done, Failure, Request};
 use crate::keys::Keys;
 use crate::keys::strings::{sub_range, value};
 use crate::ops::{self, resolve};

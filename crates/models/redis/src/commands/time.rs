@@ -2,9 +2,8 @@
 
 use quorate_proto::Expiry;
 
-use super::Words;
+use super::{Failure, Words};
 use crate::collections::FIELD_DEADLINE_MS_MAX;
-use crate::error::Failure;
 
 /// The unit of a time and what it counts from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

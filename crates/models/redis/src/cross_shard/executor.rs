@@ -25,8 +25,7 @@ use super::view::{PartialView, Region};
 use crate::counts::KeyCounts;
 use crate::keys::clocks::LocalTime;
 use crate::keys::coordinator::flushed_to;
-use crate::layout::times::EntryTime;
-use crate::layout::{self, FETCHED, FLUSHED, unsharded, without_space};
+use crate::layout::{self, EntryTime, FETCHED, FLUSHED, unsharded, without_space};
 use crate::scripts::effects::{fit_an_entry, pack};
 use crate::scripts::{Runner, Setting};
 use crate::txn::Txn;
@@ -123,11 +122,10 @@ impl Draft {
         unconfirmed
     }
 
-    /// Runs the next transactions. Those after the first one that misses a row run only to find their own
-    /// misses.
+    /// Runs the next transactions. The transactions after the first miss run only to find their own misses.
     ///
-    /// Returns the needs of each transaction from that one on. The pass may end before it has run all of
-    /// them.
+    /// Returns the needs of each transaction from the one with that miss on. The pass may end before it has
+    /// run all of them.
     pub fn pass(
         &mut self,
         transactions: &[Arc<Transaction>],

@@ -11,10 +11,9 @@ use quorate_request::SLOTS;
 use quorate_storage::engine::{EngineError, Pairs, View};
 
 use crate::key_stats::CountRequest;
-use crate::layout::value::{Kind, Stored};
 use crate::layout::{
-    COUNT, DATA, DATABASES_SLOT, ELEMENT, EXPIRY, GARBAGE, HEADER_BYTES, PREPARED, Space, Spaces, prefix_of,
-    range_of, slot_of, unsharded,
+    COUNT, DATA, DATABASES_SLOT, ELEMENT, EXPIRY, GARBAGE, HEADER_BYTES, Kind, PREPARED, Space, Spaces,
+    Stored, prefix_of, range_of, slot_of, unsharded,
 };
 
 /// The overhead charged per row, so that a byte budget also limits the number of small rows.

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 
 use super::rows::key_of;
-use crate::layout::value::{Stored, generations_of};
+use crate::layout::{Stored, generations_of};
 
 const EXAMPLES_MAX: usize = 8;
 

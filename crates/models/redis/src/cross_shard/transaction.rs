@@ -13,9 +13,9 @@ use super::view::PartialView;
 use crate::apply::apply_to;
 use crate::commands;
 use crate::keys::Keys;
-use crate::layout::databases::{DATABASES, Databases};
-use crate::layout::generations::Generations;
-use crate::layout::{DATABASES_SLOT, FETCHED, data_key, slot_of, unsharded, without_space};
+use crate::layout::{
+    DATABASES, DATABASES_SLOT, Databases, FETCHED, Generations, data_key, slot_of, unsharded, without_space,
+};
 use crate::scripts::{self, Place, Runner, ScriptCall, Setting};
 use crate::sessions::fingerprint;
 use crate::text::integer;
@@ -27,7 +27,8 @@ pub(super) const TOO_MUCH: &str = "ERR what the transaction over slots writes, p
 #[derive(Debug)]
 pub struct Transaction {
     work: Work,
-    /// Its writes in the client's session, each with the slot that stores its answer (C10). Empty for a read.
+    /// The transaction's writes in the client's session, each with the slot that stores its answer (C10).
+    /// Empty for a read.
     writes: Vec<(u16, SessionWrite)>,
     pub(super) omits_strings: bool,
 }

@@ -22,8 +22,7 @@ use crate::collections::Tree;
 use crate::key_stats::CountRequest;
 use crate::keys::clocks::TransactionClock;
 use crate::keys::misses::{missed, missed_element};
-use crate::layout::times::EntryTime;
-use crate::layout::{self, FETCHED, FLUSHED, unsharded, without_space};
+use crate::layout::{self, EntryTime, FETCHED, FLUSHED, unsharded, without_space};
 
 /// Read-ahead: a missed range is fetched with this many rows, plus `AHEAD_FACTOR` for each row that the pass
 /// has read there.

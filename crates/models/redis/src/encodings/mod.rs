@@ -14,11 +14,11 @@ use quorate_proto::Feature;
 use quorate_storage::engine::EngineError;
 
 use crate::keys::Keys;
-use crate::layout::generations::Generations;
-use crate::layout::string_head::WHOLE_BYTES_MAX;
-use crate::layout::value::{BY_WALL_CLOCK, HAS_TYPE, Kind, Stored, type_and_payload};
-use crate::layout::walk::Walk;
-use crate::layout::{self, DATA, GENERATIONS, PREPARED, WITH_DEADLINES, unsharded};
+use crate::layout::value::{BY_WALL_CLOCK, HAS_TYPE, type_and_payload};
+use crate::layout::{
+    self, DATA, GENERATIONS, Generations, Kind, PREPARED, Stored, WHOLE_BYTES_MAX, WITH_DEADLINES, Walk,
+    unsharded,
+};
 use crate::txn::Txn;
 
 pub use crate::layout::walk::Stage;

@@ -6,11 +6,10 @@ use quorate_proto::Op;
 use quorate_storage::engine::{EngineError, View};
 
 use super::is_old;
-use crate::layout::databases::Databases;
-use crate::layout::location::Location;
-use crate::layout::value::{Kind, Stored, malformed};
-use crate::layout::walk::Walk;
-use crate::layout::{DATA, HEADER_BYTES, Spaces, own_keys, range_of, unsharded, without_space};
+use crate::layout::{
+    DATA, Databases, HEADER_BYTES, Kind, Location, Spaces, Stored, Walk, malformed, own_keys, range_of,
+    unsharded, without_space,
+};
 use crate::txn::Txn;
 
 /// A search stops after this many keys, bytes, or keys to convert.

@@ -4,9 +4,7 @@ use quorate_storage::engine::EngineError;
 
 use crate::collections::{Collection as _, Hash, SortedSet, split_encoding};
 use crate::keys::Keys;
-use crate::layout::field_times::FieldTimes;
-use crate::layout::slot_of;
-use crate::layout::value::{Kind, Stored};
+use crate::layout::{FieldTimes, Kind, Stored, slot_of};
 
 pub(super) fn is_old(stored: &Stored) -> bool {
     head_of(stored).is_some_and(|set| set.is_old())

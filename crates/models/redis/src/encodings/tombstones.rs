@@ -7,8 +7,7 @@ use quorate_storage::engine::EngineError;
 use crate::collections::stream::Stream;
 use crate::collections::{Collection, Hash, Members, Rows, Set, SortedSet};
 use crate::keys::Keys;
-use crate::layout::slot_of;
-use crate::layout::value::{Kind, Stored, generation_places};
+use crate::layout::{Kind, Stored, generation_places, slot_of};
 
 pub(super) fn is_old(stored: &Stored) -> bool {
     heads_of(stored).any(|head| match stored.kind {

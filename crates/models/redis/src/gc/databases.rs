@@ -10,10 +10,9 @@ use super::elements::remove_marked;
 use crate::collections::{FIELDS_SWEPT, ROWS_SWEPT};
 use crate::key_stats::Index;
 use crate::keys::Keys;
-use crate::layout::databases::Databases;
-use crate::layout::location::Location;
-use crate::layout::value::{Stored, generations_of, malformed};
-use crate::layout::{HEADER_BYTES, Space, range_of, unsharded};
+use crate::layout::{
+    Databases, HEADER_BYTES, Location, Space, Stored, generations_of, malformed, range_of, unsharded,
+};
 use crate::txn::Order;
 
 /// The log entry that removes the next keys that have expired by `until_ms`, and the next garbage rows.

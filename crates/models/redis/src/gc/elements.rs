@@ -10,8 +10,9 @@ use quorate_storage::engine::{EngineError, Pair, View};
 
 use super::cursor::Frontier;
 use crate::collections::ROWS_SWEPT;
-use crate::layout::value::malformed;
-use crate::layout::{GARBAGE, Space, Spaces, element_key, garbage_key, own_range, split_garbage_key};
+use crate::layout::{
+    GARBAGE, Space, Spaces, element_key, garbage_key, malformed, own_range, split_garbage_key,
+};
 use crate::txn::{Order, Txn};
 
 /// A sweep reads the rows that it removes, so it also stops after this many bytes.

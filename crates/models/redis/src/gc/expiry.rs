@@ -6,12 +6,10 @@ use quorate_proto::{Answer, Op, Run, RunIn};
 use quorate_storage::engine::{EngineError, View};
 
 use crate::collections::FIELDS_SWEPT;
-use crate::keys::Keys;
-use crate::keys::events::Class;
-use crate::layout::field_times::ALWAYS_DUE;
-use crate::layout::value::malformed;
+use crate::keys::{Class, Keys};
 use crate::layout::{
-    EXPIRY, HEADER_BYTES, Space, Spaces, expiry_key, expiry_range, is_own, split_expiry_key,
+    ALWAYS_DUE, EXPIRY, HEADER_BYTES, Space, Spaces, expiry_key, expiry_range, is_own, malformed,
+    split_expiry_key,
 };
 
 /// Entries of the expiry index that are due.

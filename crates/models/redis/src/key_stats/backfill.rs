@@ -8,8 +8,7 @@ use quorate_storage::engine::{EngineError, Pair, View};
 use super::buckets::{Page, by_page};
 use super::rows::{Count, Progress, by_slot, total_row, write};
 use super::update::add;
-use crate::layout::location::Location;
-use crate::layout::{HEADER_BYTES, Spaces, own_keys, unsharded, without_space};
+use crate::layout::{HEADER_BYTES, Location, Spaces, own_keys, unsharded, without_space};
 use crate::txn::Txn;
 
 /// The most keys that one log entry counts. All replicas must agree on this number, so it is part of the

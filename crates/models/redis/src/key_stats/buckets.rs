@@ -12,9 +12,7 @@ use quorate_request::SLOTS;
 use quorate_storage::engine::{EngineError, View};
 
 use super::rows::{Change, row_of};
-use crate::layout::location::Location;
-use crate::layout::value::malformed;
-use crate::layout::{DATA, DATABASES_SLOT, HEADER_BYTES, Space};
+use crate::layout::{DATA, DATABASES_SLOT, HEADER_BYTES, Location, Space, malformed};
 
 pub(super) const PAGE_BUCKETS: u16 = 1024;
 const PAGE_BYTES: usize = PAGE_BUCKETS as usize / 8;

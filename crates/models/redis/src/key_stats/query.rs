@@ -14,10 +14,9 @@ use super::remote::CountRequest;
 use super::rows::{Count, Progress, row_of, sum, total_row};
 use super::watermark::Index;
 use crate::keys::Keys;
-use crate::layout::location::Location;
-use crate::layout::times::ReadTime;
-use crate::layout::value::{Stored, is_listed, malformed};
-use crate::layout::{Space, Spaces, slot_of, split_expiry_key, unsharded};
+use crate::layout::{
+    Location, ReadTime, Space, Spaces, Stored, is_listed, malformed, slot_of, split_expiry_key, unsharded,
+};
 
 /// The most entries of the expiry index that one request looks up. If sweeps lag further behind, the keys are
 /// counted by a paged scan.

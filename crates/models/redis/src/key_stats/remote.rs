@@ -4,9 +4,7 @@
 use bytes::Bytes;
 use quorate_storage::engine::{EngineError, View};
 
-use crate::layout::location::Location;
-use crate::layout::times::ReadTime;
-use crate::layout::{COUNT, prefix_of, unsharded};
+use crate::layout::{COUNT, Location, ReadTime, prefix_of, unsharded};
 
 /// A request for the number of live keys in a database at a given time.
 #[derive(Debug)]

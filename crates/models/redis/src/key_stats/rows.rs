@@ -8,9 +8,10 @@ use quorate_proto::Tally;
 use quorate_request::SLOTS;
 use quorate_storage::engine::{EngineError, View};
 
-use crate::layout::location::Location;
-use crate::layout::value::{Stored, is_lasting_string, malformed};
-use crate::layout::{COUNT, HEADER_BYTES, Space, prefix_of, range_of, unsharded};
+use crate::layout::value::is_lasting_string;
+use crate::layout::{
+    COUNT, HEADER_BYTES, Location, Space, Stored, malformed, prefix_of, range_of, unsharded,
+};
 use crate::txn::Txn;
 
 /// A row and its new value.

@@ -5,9 +5,8 @@ use quorate_storage::engine::{Changes, EngineError, View};
 use super::buckets::{PAGE_BUCKETS, Page, place_of};
 use super::rows::{Change, Count, Progress, row_of, sum, total_row, write};
 use super::watermark::Index;
-use crate::layout::location::Location;
 use crate::layout::value::is_lasting_string;
-use crate::layout::{COUNT, DATA, EXPIRY, HEADER_BYTES, Space, Spaces, unsharded};
+use crate::layout::{COUNT, DATA, EXPIRY, HEADER_BYTES, Location, Space, Spaces, unsharded};
 use crate::txn::Txn;
 
 /// For fewer changes than this, single lookups are faster than a batched peek.

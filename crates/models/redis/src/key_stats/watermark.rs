@@ -11,10 +11,9 @@ use bytes::Bytes;
 use quorate_storage::engine::{EngineError, Pair, View};
 
 use super::rows::{Change, Progress, row_of};
-use crate::layout::field_times::ALWAYS_DUE;
-use crate::layout::location::Location;
-use crate::layout::value::malformed;
-use crate::layout::{EXPIRY, Space, prefix_of, slot_of, split_expiry_key, unsharded};
+use crate::layout::{
+    ALWAYS_DUE, EXPIRY, Location, Space, malformed, prefix_of, slot_of, split_expiry_key, unsharded,
+};
 use crate::txn::Txn;
 
 /// The lowest watermark. Hashes with a backlog are indexed below it, and would otherwise reset it each time.

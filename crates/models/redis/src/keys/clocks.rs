@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 use quorate_proto::LockedSlots;
 
-use crate::layout::times::EntryTime;
+use crate::layout::EntryTime;
 
 /// How far a shard's time may be ahead of what its leader's clock is known to have reached. Beyond that the
 /// leader is asked again, which costs a round trip whenever an answer took longer than this on its way back.

@@ -8,9 +8,9 @@ use quorate_request::SLOTS;
 use quorate_storage::engine::EngineError;
 
 use super::{Keys, Time};
-use crate::layout::location::Location;
-use crate::layout::times::{EntryTime, ReadTime};
-use crate::layout::{DATABASES_SLOT, FETCHED, FLUSHED, Space, prefix_of, slot_of};
+use crate::layout::{
+    DATABASES_SLOT, EntryTime, FETCHED, FLUSHED, Location, ReadTime, Space, prefix_of, slot_of,
+};
 
 impl Keys<'_, '_> {
     /// At the coordinator, switches to the time of this key's shard.

@@ -7,10 +7,14 @@
 
 pub(crate) mod clocks;
 pub(crate) mod coordinator;
-pub(crate) mod events;
+mod events;
 pub(crate) mod misses;
-pub(crate) mod string_edit;
+mod string_edit;
 pub(crate) mod strings;
+
+pub(crate) use events::Class;
+pub(crate) use misses::absent_if_missed;
+pub(crate) use string_edit::Edit;
 
 use bytes::Bytes;
 use quorate_proto::{Expiry, KeyEvents, Publication};
@@ -21,13 +25,10 @@ use siphasher::sip128::SipHasher13;
 use self::clocks::TransactionClock;
 use crate::counts::KeyCounts;
 use crate::error::{Failure, Stop};
-use crate::layout::databases::{DATABASES, Databases};
-use crate::layout::generations::Generations;
-use crate::layout::location::Location;
-use crate::layout::string_head::Head;
-use crate::layout::times::{Clock, EntryTime, ReadTime};
-use crate::layout::value::{self, Kind, Stored, generations_of};
-use crate::layout::{Space, slot_of};
+use crate::layout::{
+    Clock, DATABASES, Databases, EntryTime, Generations, Head, Kind, Location, ReadTime, Space, Stored,
+    generations_of, slot_of, value,
+};
 use crate::txn::Txn;
 
 /// The time at which a command runs.

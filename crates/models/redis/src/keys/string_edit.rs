@@ -9,9 +9,7 @@ use quorate_storage::engine::EngineError;
 
 use super::Keys;
 use super::strings::pieces;
-use crate::layout::slot_of;
-use crate::layout::string_head::{CHUNK_BYTES, Head};
-use crate::layout::value::Stored;
+use crate::layout::{CHUNK_BYTES, Head, Stored, slot_of};
 
 /// A string that a command is changing. It keeps its deadline. Nothing is written before [`Edit::finish`].
 pub(crate) struct Edit<'a> {

@@ -11,13 +11,9 @@ use bytes::Bytes;
 use quorate_model_common::budget::BYTES_PER_ROW;
 use quorate_storage::engine::{EngineError, View};
 
-use super::Keys;
-use super::misses::absent_if_missed;
+use super::{Keys, absent_if_missed};
 use crate::error::Stop;
-use crate::layout::location::Location;
-use crate::layout::string_head::{CHUNK_BYTES, Head, WHOLE_BYTES_MAX};
-use crate::layout::value::Stored;
-use crate::layout::{Space, data_key, slot_of};
+use crate::layout::{CHUNK_BYTES, Head, Location, Space, Stored, WHOLE_BYTES_MAX, data_key, slot_of};
 
 /// Up to this many chunks are removed together with their key, because clients can write and delete such
 /// strings faster than sweeps would collect them. This number is part of the format.

@@ -11,8 +11,7 @@ use quorate_storage::engine::EngineError;
 
 use super::generations::Generations;
 use super::location::Location;
-use super::value::malformed;
-use super::{Space, unsharded};
+use super::{Space, malformed, unsharded};
 use crate::txn::{Order, Txn};
 
 pub use quorate_request::DATABASES;

@@ -4,9 +4,8 @@
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
-use super::value::malformed;
 use super::walk::{Stage, Walk};
-use super::{Space, generations_key};
+use super::{Space, generations_key, malformed};
 use crate::txn::Txn;
 
 /// A shard's generation counter. It is replicated state, and a split copies it to both halves. So a number is

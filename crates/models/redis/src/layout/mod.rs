@@ -19,9 +19,19 @@ use quorate_proto::ScanPosition;
 use quorate_request::SLOTS;
 use siphasher::sip::SipHasher13;
 
-pub(crate) use quorate_model_common::layout::{ANSWER, HEADER_BYTES, SESSION, prefix_of, range_of};
+pub(crate) use databases::{DATABASES, Databases};
+pub(crate) use field_times::{ALWAYS_DUE, FieldTimes};
+pub(crate) use generations::Generations;
+pub(crate) use location::Location;
+pub(crate) use quorate_model_common::layout::{
+    ANSWER, HEADER_BYTES, SESSION, malformed, prefix_of, range_of,
+};
 pub use quorate_model_common::layout::{KEY_BYTES_MAX, Space, Spaces, answer_range, session_range};
 pub use quorate_request::{DATABASES_SLOT, slot_of};
+pub(crate) use string_head::{CHUNK_BYTES, Head, WHOLE_BYTES_MAX};
+pub(crate) use times::{Clock, EntryTime, ReadTime};
+pub(crate) use value::{Kind, Stored, generation_places, generations_of, is_listed};
+pub(crate) use walk::Walk;
 
 /// Whether a user key belongs to this shard. After a split, two shards share a data space and its expiry
 /// index.
@@ -207,12 +217,6 @@ pub fn control_key(space: Space, row: &[u8]) -> Vec<u8> {
 #[must_use]
 pub fn control_range(space: Space) -> (Vec<u8>, Vec<u8>) {
     range_of(CONTROL, space)
-}
-
-/// `[start, end)` of the data keys of slots `[start, end)`.
-#[must_use]
-pub fn data_slots(space: Space, start: u16, end: u16) -> (Vec<u8>, Vec<u8>) {
-    slots_of(DATA, space, start, end)
 }
 
 /// The ranges of slots `[start, end)` for every kind of row that is sorted by slot.

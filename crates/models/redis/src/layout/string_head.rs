@@ -3,8 +3,8 @@
 use super::location::Location;
 use super::{LARGE, VALUE_BYTES_MAX};
 
-/// It is encoded like the header of a large collection, so that the code that copies and collects elements
-/// handles chunks too.
+/// The header of a chunked string. It is encoded like the header of a large collection, so that the code that
+/// copies and collects elements handles chunks too.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Head {
     pub(crate) generation: u64,

@@ -7,12 +7,10 @@
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
-use super::LARGE;
 use super::field_times::FieldTimes;
 use super::string_head::Head;
 use super::times::{Clock, ReadTime};
-
-pub(crate) use quorate_model_common::layout::malformed;
+use super::{LARGE, malformed};
 
 const HAS_DEADLINE: u8 = 1;
 pub(crate) const BY_WALL_CLOCK: u8 = 2;

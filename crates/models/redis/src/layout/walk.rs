@@ -4,8 +4,7 @@
 use bytes::Bytes;
 use quorate_storage::engine::{EngineError, View};
 
-use super::value::malformed;
-use super::{Space, generations_key};
+use super::{Space, generations_key, malformed};
 use crate::txn::Txn;
 
 /// The row's key is the key of the generation counter with this suffix.

@@ -6,10 +6,7 @@ use quorate_storage::engine::{EngineError, Pair};
 use crate::collections::{Collection as _, FIELD_DEADLINE_MS_MAX, Hash};
 use crate::error::Stop;
 use crate::keys::Keys;
-use crate::layout::location::Location;
-use crate::layout::slot_of;
-use crate::layout::times::Clock;
-use crate::layout::value::{Stored, generation_places};
+use crate::layout::{Clock, Location, Stored, generation_places, slot_of};
 use crate::txn::Order;
 
 impl Keys<'_, '_> {
@@ -55,8 +52,8 @@ impl Keys<'_, '_> {
                 self.txn
                     .put(self.location.element_key(slot, new, &row[start.len()..]), value);
             }
-            let behind = &copy.payload[at + size_of::<u64>()..];
-            copy.payload = [&copy.payload[..at], &new.to_le_bytes(), behind].concat().into();
+            let rest = &copy.payload[at + size_of::<u64>()..];
+            copy.payload = [&copy.payload[..at], &new.to_le_bytes(), rest].concat().into();
         }
         Ok(copy)
     }

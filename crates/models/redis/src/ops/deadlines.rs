@@ -5,9 +5,8 @@ use quorate_proto::{Answer, ExpireCondition, Expiry};
 use quorate_storage::engine::EngineError;
 
 use super::{WRONG_TYPE, bulk_or_nil, one_if};
-use crate::keys::Keys;
-use crate::keys::events::Class;
-use crate::layout::value::{Kind, Stored};
+use crate::keys::{Class, Keys};
+use crate::layout::{Kind, Stored};
 
 impl Keys<'_, '_> {
     pub(super) fn expire(

@@ -10,14 +10,13 @@ mod numbers;
 pub(crate) mod scan;
 mod strings;
 
-pub(crate) use deadlines::allows;
-
 use bytes::Bytes;
 use quorate_proto::{Answer, CommandError, Expiry, Op, SetCondition, SetExpiry};
 use quorate_storage::engine::EngineError;
 
-use crate::keys::Keys;
-use crate::keys::events::Class;
+use crate::keys::{Class, Keys};
+
+pub(crate) use deadlines::allows;
 
 /// The answer to a string command on a key of another type.
 const WRONG_TYPE: Answer = Answer::Error(CommandError::WrongType);

@@ -7,9 +7,8 @@ use quorate_proto::{Answer, CommandError};
 use quorate_storage::engine::EngineError;
 
 use super::WRONG_TYPE;
-use crate::keys::Keys;
-use crate::keys::events::Class;
-use crate::layout::value::Kind;
+use crate::keys::{Class, Keys};
+use crate::layout::Kind;
 use crate::text::{decimal, integer};
 
 /// The longest 64-bit integer: a sign and 19 digits.

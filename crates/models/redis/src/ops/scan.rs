@@ -7,11 +7,7 @@ use quorate_proto::{Answer, ScanIn, ScanPosition, Tally};
 use quorate_storage::engine::{EngineError, Pairs, View};
 
 use crate::key_stats;
-use crate::layout::Spaces;
-use crate::layout::databases::Databases;
-use crate::layout::location::Location;
-use crate::layout::times::ReadTime;
-use crate::layout::value::{Stored, is_listed, malformed};
+use crate::layout::{Databases, Location, ReadTime, Spaces, Stored, is_listed, malformed};
 use crate::text::glob::{glob_match, match_rows};
 use crate::txn::Txn;
 

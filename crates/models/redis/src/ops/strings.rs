@@ -5,12 +5,8 @@ use quorate_proto::{Answer, CommandError, Expiry, SetCondition, SetExpiry};
 use quorate_storage::engine::EngineError;
 
 use super::{WRONG_TYPE, bulk_or_nil};
-use crate::keys::Keys;
-use crate::keys::events::Class;
-use crate::keys::string_edit::Edit;
-use crate::layout::VALUE_BYTES_MAX;
-use crate::layout::string_head::WHOLE_BYTES_MAX;
-use crate::layout::value::{Kind, Stored};
+use crate::keys::{Class, Edit, Keys};
+use crate::layout::{Kind, Stored, VALUE_BYTES_MAX, WHOLE_BYTES_MAX};
 
 const TOO_LONG: Answer = Answer::Error(CommandError::TooLong);
 

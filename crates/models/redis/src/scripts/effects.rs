@@ -12,8 +12,7 @@ use quorate_proto::{Answer, Feature, Ran};
 use quorate_storage::engine::EngineError;
 
 use crate::collections::{Tree, patch};
-use crate::layout::value::malformed;
-use crate::layout::{self, HEADER_BYTES, Spaces, VALUE_BYTES_MAX, unsharded};
+use crate::layout::{self, HEADER_BYTES, Spaces, VALUE_BYTES_MAX, malformed, unsharded};
 use crate::txn::Txn;
 
 /// The limit on what a script changes, publishes and replies.

@@ -21,11 +21,7 @@ use crate::counts::KeyCounts;
 use crate::error::Stop;
 use crate::keys::Keys;
 use crate::keys::clocks::TransactionClock;
-use crate::layout::databases::Databases;
-use crate::layout::generations::Generations;
-use crate::layout::times::EntryTime;
-use crate::layout::value::malformed;
-use crate::layout::{Spaces, without_space};
+use crate::layout::{Databases, EntryTime, Generations, Spaces, malformed, without_space};
 use crate::txn::Txn;
 
 pub(crate) use call::strip;

@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_storage::engine::{EngineError, View};
 
-use crate::layout::Space;
-use crate::layout::databases::{DATABASES, Databases};
+use crate::layout::{DATABASES, Databases, Space};
 use crate::txn::Txn;
 
 /// The reads to do before a batch.

@@ -19,9 +19,7 @@ use siphasher::sip128::SipHasher13;
 
 use self::lookups::has;
 use crate::commands::{self, FINGERPRINT};
-use crate::layout::databases::{DATABASES, Databases};
-use crate::layout::location::Location;
-use crate::layout::{self, HEADER_BYTES, Space, Spaces, unsharded};
+use crate::layout::{self, DATABASES, Databases, HEADER_BYTES, Location, Space, Spaces, unsharded};
 use crate::text::integer;
 use crate::txn::Txn;
 use crate::waits::{Changed, changed};

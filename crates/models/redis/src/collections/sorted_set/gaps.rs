@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quorate_proto::{decode_elements, encode_element};
 use quorate_storage::engine::EngineError;
 
-use crate::layout::value::malformed;
+use crate::layout::malformed;
 
 /// A half-open range of row names.
 pub(super) type Names = Range<Bytes>;

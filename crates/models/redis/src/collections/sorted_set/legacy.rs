@@ -16,7 +16,7 @@ use super::gaps::{self, Gaps, Names};
 use super::scores::{Ordered, Scored, score_of, sortable};
 use crate::collections::members::{IN_KEY_BYTES_MAX, POSITION_BYTES, position_of};
 use crate::keys::Keys;
-use crate::layout::value::malformed;
+use crate::layout::malformed;
 use crate::txn::Order;
 
 /// The first byte of an index row's name. The rows of members begin with lower bytes.

@@ -24,7 +24,7 @@ use super::common::{SMALL_ELEMENTS_MAX, to_copy};
 use super::members::position_of;
 use super::{Collection, Members, Rows, Tree};
 use crate::keys::Keys;
-use crate::layout::value::{Kind, malformed};
+use crate::layout::{Kind, malformed};
 use crate::txn::Order;
 
 pub(crate) use bulk::Bulk;

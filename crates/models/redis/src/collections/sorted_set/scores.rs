@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
-use crate::layout::value::malformed;
+use crate::layout::malformed;
 
 /// A member and its score.
 pub(crate) type Scored = (Bytes, f64);

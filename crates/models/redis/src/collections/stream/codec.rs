@@ -4,7 +4,7 @@ use bytes::{Buf as _, Bytes};
 use quorate_storage::engine::EngineError;
 
 use super::Id;
-use crate::layout::value::malformed;
+use crate::layout::malformed;
 
 /// Decodes fields from the front of a row's remaining bytes.
 pub(super) struct Decoder(pub(super) Bytes);

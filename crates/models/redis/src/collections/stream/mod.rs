@@ -32,8 +32,7 @@ use self::table::Table;
 use super::{Collection, Opened};
 use crate::error::Stop;
 use crate::keys::Keys;
-use crate::layout::slot_of;
-use crate::layout::value::Kind;
+use crate::layout::{Kind, slot_of};
 use crate::txn::Order;
 
 pub(crate) use codec::NAME_BYTES_MAX;

@@ -7,7 +7,7 @@ use quorate_storage::engine::{EngineError, Pair};
 
 use super::page::{PAGE_BYTES_MIN, Page, split_key};
 use super::root::{Tree, damaged, name_of};
-use crate::layout::value::malformed;
+use crate::layout::malformed;
 
 /// Reads a whole tree, and returns its entries and the number of its rows. `row` looks up a row of its
 /// collection by name.

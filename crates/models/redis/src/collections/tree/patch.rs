@@ -21,7 +21,7 @@ use quorate_storage::engine::{EngineError, Pair};
 
 use super::page::PAGE_BYTES_MAX;
 use super::root::{COUNT_BYTES, NUMBER_BYTES, TREE};
-use crate::layout::value::malformed;
+use crate::layout::malformed;
 
 /// The name of a patch among the changes of its collection. No row has it, and it sorts before the pages.
 pub(crate) const NAME: &[u8] = &[TREE];

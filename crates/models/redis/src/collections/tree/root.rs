@@ -2,7 +2,7 @@
 
 use quorate_storage::engine::EngineError;
 
-use crate::layout::value::malformed;
+use crate::layout::malformed;
 
 /// The first byte in the names of a tree's rows.
 pub(super) const TREE: u8 = 254;

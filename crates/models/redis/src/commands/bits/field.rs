@@ -3,10 +3,8 @@
 use quorate_proto::ReplyWriter;
 
 use super::{edit, parse_offset};
-use crate::commands::{Args, Function, Words, commands};
-use crate::error::{Done, Failure};
-use crate::keys::Keys;
-use crate::keys::events::Class;
+use crate::commands::{Args, Done, Failure, Function, Words, commands};
+use crate::keys::{Class, Keys};
 use crate::text::integer;
 
 commands! {

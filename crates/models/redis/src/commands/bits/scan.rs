@@ -4,10 +4,9 @@ use std::ops::Range;
 
 use quorate_proto::ReplyWriter;
 
-use crate::commands::{Args, Function, commands};
-use crate::error::{Done, Failure};
+use crate::commands::{Args, Done, Failure, Function, commands};
 use crate::keys::Keys;
-use crate::layout::string_head::CHUNK_BYTES;
+use crate::layout::CHUNK_BYTES;
 
 commands! {
     for Function { group: "bitmap", acl: "bitmap" }

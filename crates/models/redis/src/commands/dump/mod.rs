@@ -22,15 +22,11 @@ use quorate_proto::{Expiry, ReplyWriter};
 
 use self::cursor::Cursor;
 use self::payload::{BAD_FORMAT, VERSION, checked};
-use super::{Args, Function, commands};
+use super::{Args, Done, Failure, Function, Stop, commands};
 use crate::collections::stream::Stream;
 use crate::collections::{Bulk, End, Hash, List, Members, Set, SortedSet};
-use crate::error::{Done, Failure, Stop};
-use crate::keys::Keys;
-use crate::keys::events::Class;
-use crate::layout::slot_of;
-use crate::layout::times::Clock;
-use crate::layout::value::{Kind, Stored};
+use crate::keys::{Class, Keys};
+use crate::layout::{Clock, Kind, Stored, slot_of};
 
 pub use checksum::extend as checksum;
 pub use cursor::Input;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::checksum;
-use crate::error::{Done, Failure};
+use crate::commands::{Done, Failure};
 
 /// The RDB version of Redis 7.0. DUMP writes it, and RESTORE accepts it and all earlier ones.
 pub(super) const VERSION: u16 = 10;

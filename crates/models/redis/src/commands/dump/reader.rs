@@ -6,10 +6,8 @@ use quorate_proto::Field;
 use super::cursor::{Cursor, Input};
 use super::lzf;
 use super::packed::{self, Count};
-use crate::commands::limits;
-use crate::error::Failure;
-use crate::layout::VALUE_BYTES_MAX;
-use crate::layout::value::Kind;
+use crate::commands::{Failure, limits};
+use crate::layout::{Kind, VALUE_BYTES_MAX};
 use crate::text::decimal;
 
 /// The limit on the decompressed strings of one value. They can be 88 times as long as what the client has

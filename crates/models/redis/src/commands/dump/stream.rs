@@ -20,9 +20,9 @@ use super::reader::Reader;
 use crate::collections::stream::{Delivery, Group, History, Id, NAME_BYTES_MAX, Piece, Stream};
 use crate::commands::limits::{self, check_reply};
 use crate::commands::stream::fields_of;
-use crate::error::{Done, Stop};
+use crate::commands::{Done, Stop};
 use crate::keys::Keys;
-use crate::layout::value::malformed;
+use crate::layout::malformed;
 use crate::text::integer;
 use crate::txn::Order;
 

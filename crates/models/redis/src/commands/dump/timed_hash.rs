@@ -9,7 +9,7 @@ use super::cursor::Cursor;
 use super::payload::{CHECKSUM_BYTES, VERSION_BYTES, put_length, put_string};
 use super::reader::{Reader, Value, read_with};
 use crate::collections::FIELD_DEADLINE_MS_MAX;
-use crate::error::Failure;
+use crate::commands::Failure;
 use crate::text::integer;
 
 /// Valkey's encoding. A Redis preview used the same number for another one.

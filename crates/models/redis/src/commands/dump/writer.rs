@@ -6,10 +6,9 @@ use super::reader::Value;
 use super::{stream, timed_hash};
 use crate::collections::stream::Stream;
 use crate::collections::{Collection as _, Hash, List, Members, Set, SortedSet};
-use crate::error::{Done, Stop};
+use crate::commands::{Done, Stop};
 use crate::keys::Keys;
-use crate::layout::slot_of;
-use crate::layout::value::{Kind, Stored};
+use crate::layout::{Kind, Stored, slot_of};
 use crate::txn::Order;
 
 /// Encodes the type byte and the value.

@@ -11,8 +11,7 @@ use quorate_proto::{Library, LibraryFunction, Reply, ReplyWriter};
 use super::dump::libraries;
 use super::limits::{MATCH_STEPS_MAX, MATCH_TOO_LONG, check_reply};
 use super::scripts::refuse;
-use super::{Args, Function, commands};
-use crate::error::{Done, Failure, Stop};
+use super::{Args, Done, Failure, Function, Stop, commands};
 use crate::keys::Keys;
 use crate::text::glob::{glob_match_within, match_rows};
 

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use quorate_proto::{Library, LibraryFunction, Reply, Token};
 
 use crate::commands::scripts::{call, reply_to, text_in};
-use crate::error::{Done, Failure, Stop};
+use crate::commands::{Done, Failure, Stop};
 use crate::keys::Keys;
-use crate::layout::value::malformed;
+use crate::layout::malformed;
 
 /// Maps a library's name to what it has registered.
 const LIBRARIES: &[u8] = b"libraries";

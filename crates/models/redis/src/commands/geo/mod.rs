@@ -11,9 +11,8 @@ use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
 use self::cell::{Cell, Place};
-use super::{Args, Function, commands, sorted_set};
+use super::{Args, Done, Failure, Function, commands, sorted_set};
 use crate::collections::SortedSet;
-use crate::error::{Done, Failure};
 use crate::keys::Keys;
 
 commands! {

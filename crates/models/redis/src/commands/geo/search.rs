@@ -8,10 +8,8 @@ use super::cell::Place;
 use super::params::{Params, Syntax, place_of};
 use super::{place, put_distance, put_place};
 use crate::collections::{Bulk, Collection as _, SortedSet};
-use crate::commands::{Args, Function, commands};
-use crate::error::{Done, Stop};
-use crate::keys::Keys;
-use crate::keys::events::Class;
+use crate::commands::{Args, Done, Function, Stop, commands};
+use crate::keys::{Class, Keys};
 use crate::layout::slot_of;
 use crate::txn::Order;
 

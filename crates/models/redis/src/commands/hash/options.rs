@@ -3,9 +3,8 @@
 use bytes::Bytes;
 use quorate_proto::ExpireCondition;
 
-use crate::commands::Args;
 use crate::commands::time::Unit;
-use crate::error::Failure;
+use crate::commands::{Args, Failure};
 
 const FIELDS_TWICE: Failure = Failure::new("ERR FIELDS keyword specified multiple times");
 const NO_FIELDS: Failure = Failure::new("ERR missing FIELDS argument");

@@ -9,7 +9,7 @@
 use super::dense;
 use super::hash::REGISTERS;
 use super::sparse::{self, Raised};
-use crate::error::Failure;
+use crate::commands::Failure;
 
 const MAGIC: &[u8] = b"HYLL";
 const ENCODING_AT: usize = 4;

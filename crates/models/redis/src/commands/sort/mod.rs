@@ -10,13 +10,10 @@ use quorate_proto::ReplyWriter;
 use self::pattern::Pattern;
 use super::limits::{check_reply, check_sources};
 use super::spec::Reach;
-use super::{Args, Function, commands};
+use super::{Args, Done, Failure, Function, Stop, commands};
 use crate::collections::{End, List, Set, SortedSet};
-use crate::error::{Done, Failure, Stop};
-use crate::keys::Keys;
-use crate::keys::events::Class;
-use crate::layout::slot_of;
-use crate::layout::value::Kind;
+use crate::keys::{Class, Keys};
+use crate::layout::{Kind, slot_of};
 use crate::text::decimal;
 use crate::txn::Order;
 

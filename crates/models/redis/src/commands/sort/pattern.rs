@@ -3,11 +3,9 @@
 use bytes::Bytes;
 
 use crate::collections::Hash;
-use crate::error::Stop;
-use crate::keys::Keys;
-use crate::keys::misses::absent_if_missed;
-use crate::layout::slot_of;
-use crate::layout::value::Kind;
+use crate::commands::Stop;
+use crate::keys::{Keys, absent_if_missed};
+use crate::layout::{Kind, slot_of};
 
 /// What a pattern stands for.
 #[derive(PartialEq, Eq, Debug)]

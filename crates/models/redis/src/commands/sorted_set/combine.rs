@@ -8,11 +8,8 @@ use quorate_proto::ReplyWriter;
 use super::range::put;
 use super::{Args, Done, Failure, Function, Scored, SortedSet, Stop, commands, number};
 use crate::collections::{Members, Ordered, Set};
-use crate::keys::Keys;
-use crate::keys::events::Class;
-use crate::keys::misses::absent_if_missed;
-use crate::layout::slot_of;
-use crate::layout::value::Kind;
+use crate::keys::{Class, Keys, absent_if_missed};
+use crate::layout::{Kind, slot_of};
 use crate::txn::Order;
 
 commands! {

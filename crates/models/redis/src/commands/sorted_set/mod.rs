@@ -7,11 +7,9 @@ pub(super) mod range;
 use bytes::Bytes;
 use quorate_proto::{ReplyWriter, double};
 
-use super::{Args, Function, commands, scan};
+use super::{Args, Done, Failure, Function, Stop, commands, scan};
 use crate::collections::{Bulk, Scored, SortedSet, score_of};
-use crate::error::{Done, Failure, Stop};
-use crate::keys::Keys;
-use crate::keys::events::Class;
+use crate::keys::{Class, Keys};
 use crate::layout::slot_of;
 use crate::text::decimal;
 use crate::txn::Order;

@@ -6,8 +6,7 @@ use super::bounds::{By, Range};
 use super::{Args, Done, Failure, Function, Stop, commands};
 use crate::collections::{Ordered, Scored, SortedSet};
 use crate::commands::limits::check_reply;
-use crate::keys::Keys;
-use crate::keys::events::Class;
+use crate::keys::{Class, Keys};
 use crate::layout::slot_of;
 use crate::txn::Order;
 

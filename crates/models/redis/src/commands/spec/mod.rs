@@ -15,7 +15,7 @@ use std::ops::{Deref, Range};
 use bytes::Bytes;
 use quorate_proto::Feature;
 
-use crate::error::Failure;
+use super::Failure;
 
 pub use index::Index;
 pub use keys::{Find, KeySpec};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::layout::databases::DATABASES;
+use crate::layout::DATABASES;
 use crate::text::integer;
 
 /// The keys that a request may use.

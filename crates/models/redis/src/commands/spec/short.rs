@@ -3,8 +3,7 @@
 
 use quorate_proto::{Op, Query};
 
-use crate::commands::Words;
-use crate::error::Failure;
+use crate::commands::{Failure, Words};
 
 /// Parses a request with a valid arity into its short form. The time is used only to check that a deadline
 /// fits into 64 bits; the leader computes the deadline itself (T1).

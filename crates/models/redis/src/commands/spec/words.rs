@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::error::Failure;
+use crate::commands::Failure;
 use crate::text::integer;
 
 /// The arguments of a request, in a connection's input or in an entry of the log. The first one is the command's name.

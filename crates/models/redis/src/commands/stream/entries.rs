@@ -7,10 +7,8 @@ use super::ids::{self, Wanted};
 use super::trim::{Trim, has_references};
 use super::{at_most, put_entries, put_id};
 use crate::collections::stream::{Id, Stream};
-use crate::commands::{Args, Function, commands};
-use crate::error::{Done, Failure};
-use crate::keys::Keys;
-use crate::keys::events::Class;
+use crate::commands::{Args, Done, Failure, Function, commands};
+use crate::keys::{Class, Keys};
 use crate::layout::VALUE_BYTES_MAX;
 use crate::txn::Order;
 

@@ -5,10 +5,8 @@ use quorate_proto::ReplyWriter;
 use super::{bad_options, check_name, close_group, consumer_or_new, ids, named_group, put_help, subcommand};
 use crate::collections::Opened;
 use crate::collections::stream::{Group, Stream};
-use crate::commands::{Args, Function, commands};
-use crate::error::{Done, Failure};
-use crate::keys::Keys;
-use crate::keys::events::Class;
+use crate::commands::{Args, Done, Failure, Function, commands};
+use crate::keys::{Class, Keys};
 
 commands! {
     for Function { group: "stream", acl: "stream" }

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 
 use crate::collections::stream::Id;
-use crate::error::Failure;
+use crate::commands::Failure;
 use crate::text::integer;
 
 const INVALID: Failure = Failure::new("ERR Invalid stream ID specified as stream command argument");

@@ -6,8 +6,7 @@ use super::{
     at_most, bad_options, named_group, put_all, put_entries, put_entry, put_help, put_id, subcommand,
 };
 use crate::collections::stream::{Consumer, Group, Id, Stream};
-use crate::commands::{Args, Function, commands};
-use crate::error::{Done, Failure};
+use crate::commands::{Args, Done, Failure, Function, commands};
 use crate::keys::Keys;
 use crate::txn::Order;
 

@@ -16,13 +16,11 @@ use quorate_storage::engine::EngineError;
 
 use super::limits::check_reply;
 use super::spec::Command;
-use super::{Args, Function};
+use super::{Args, Done, Failure, Function, Stop};
 use crate::collections::Opened;
 use crate::collections::stream::{Consumer, Group, Id, NAME_BYTES_MAX, Stream};
-use crate::error::{Done, Failure, Stop};
-use crate::keys::Keys;
-use crate::keys::events::Class;
-use crate::layout::value::malformed;
+use crate::keys::{Class, Keys};
+use crate::layout::malformed;
 
 pub(super) use entries::fields_of;
 pub use read::{LAST_IDS, StreamRead, stream_read};

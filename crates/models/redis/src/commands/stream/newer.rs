@@ -7,9 +7,8 @@ use super::references::{References, groups};
 use super::trim::replay_acknowledged;
 use super::{close_group, consumer_or_new, ids, open_group};
 use crate::collections::stream::{Id, Stream};
-use crate::commands::Args;
 use crate::commands::dump::replay::call::{call, counted, position};
-use crate::error::{Done, Failure, Stop};
+use crate::commands::{Args, Done, Failure, Stop};
 use crate::keys::Keys;
 
 /// XADD and XTRIM. Redis logs an approximate trim as an exact one, but leaves its LIMIT, which must be

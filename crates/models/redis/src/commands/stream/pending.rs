@@ -6,8 +6,7 @@ use quorate_proto::ReplyWriter;
 use super::{close_group, consumer_or_new, ids, open_group, put_all, put_entry, put_id};
 use crate::collections::stream::{Consumer, Delivery, Group, Id, Stream};
 use crate::commands::limits::check_reply;
-use crate::commands::{Args, Function, commands};
-use crate::error::{Done, Failure};
+use crate::commands::{Args, Done, Failure, Function, commands};
 use crate::keys::Keys;
 
 commands! {

@@ -9,10 +9,8 @@ use super::{
 };
 use crate::collections::stream::{Consumer, Group, Id, Stream};
 use crate::commands::limits::check_reply;
-use crate::commands::{Args, Function, Words, commands, unmarked};
-use crate::error::{Done, Failure, Stop};
-use crate::keys::Keys;
-use crate::keys::misses::absent_if_missed;
+use crate::commands::{Args, Done, Failure, Function, Stop, Words, commands, unmarked};
+use crate::keys::{Keys, absent_if_missed};
 use crate::text::integer;
 use crate::txn::Order;
 

@@ -7,10 +7,8 @@ use quorate_storage::engine::EngineError;
 
 use super::ids;
 use crate::collections::stream::{Group, Id, Stream};
-use crate::commands::{Args, Function, commands};
-use crate::error::{Done, Failure};
-use crate::keys::Keys;
-use crate::keys::events::Class;
+use crate::commands::{Args, Done, Failure, Function, commands};
+use crate::keys::{Class, Keys};
 
 commands! {
     for Function { group: "stream", acl: "stream", flags: "write fast", frees: Always, feature: NewerCommands }

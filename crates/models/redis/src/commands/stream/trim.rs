@@ -5,8 +5,7 @@ use quorate_storage::engine::EngineError;
 use super::ids;
 use super::references::{References, Removal, groups};
 use crate::collections::stream::{Id, Stream};
-use crate::commands::{Args, Words};
-use crate::error::Failure;
+use crate::commands::{Args, Failure, Words};
 use crate::keys::Keys;
 use crate::txn::Order;
 

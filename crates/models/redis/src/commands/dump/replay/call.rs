@@ -3,8 +3,7 @@
 use bytes::Bytes;
 use quorate_proto::{Reply, ReplyWriter, Token};
 
-use crate::commands::{self, Args};
-use crate::error::{Failure, Stop};
+use crate::commands::{self, Args, Failure, Stop};
 use crate::keys::Keys;
 
 /// Concatenates `words` into one command and runs it. An error reply is returned as an error.

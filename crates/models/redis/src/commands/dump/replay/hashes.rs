@@ -8,9 +8,8 @@ use bytes::Bytes;
 
 use super::call::{call, counted, position};
 use crate::collections::Hash;
-use crate::commands::Args;
 use crate::commands::dump::payload::{Drain, put_length, put_string};
-use crate::error::{Done, Failure, Stop};
+use crate::commands::{Args, Done, Failure, Stop};
 use crate::keys::Keys;
 use crate::text::integer;
 

@@ -18,16 +18,12 @@ use quorate_storage::engine::{Engine, EngineError, View};
 use self::call::{call, counted, position};
 use super::{name_restore, stream, writer};
 use crate::collections::stream::Stream;
-use crate::commands::Args;
 use crate::commands::stream::newer;
-use crate::error::{Done, Failure, Stop};
+use crate::commands::{Args, Done, Failure, Stop};
 use crate::keys::Keys;
-use crate::layout::databases::Databases;
-use crate::layout::generations::Generations;
-use crate::layout::location::Location;
-use crate::layout::times::EntryTime;
-use crate::layout::value::{Kind, Stored, malformed};
-use crate::layout::{Space, slot_of, unsharded};
+use crate::layout::{
+    Databases, EntryTime, Generations, Kind, Location, Space, Stored, malformed, slot_of, unsharded,
+};
 use crate::txn::Txn;
 
 pub use hashes::field_deadline;
@@ -264,7 +260,7 @@ fn dispatch(keys: &mut Keys<'_, '_>, name: &str, args: Args<'_>, has_field_deadl
         "zunionstore" | "zinterstore" => sorted_sets::combine(keys, args),
         "geosearchstore" => sorted_sets::search(keys, args),
         "xnack" => newer::hand_back(keys, args),
-        // They change how a value is encoded, or the ids by which producers avoid duplicates.
+        // These commands only change how a value is encoded, or the ids by which producers avoid duplicates.
         "pfdebug" | "xcfgset" | "xidmprecord" => Ok(()),
         _ => call(keys, &[args.0]).map(drop),
     }

@@ -7,11 +7,10 @@ use quorate_proto::Token;
 
 use super::call::{call, counted, position};
 use crate::collections::{Set, SortedSet};
-use crate::commands::Args;
 use crate::commands::dump::{Value, put};
-use crate::error::{Done, Failure};
+use crate::commands::{Args, Done, Failure};
 use crate::keys::Keys;
-use crate::layout::value::Kind;
+use crate::layout::Kind;
 use crate::text::decimal;
 use crate::txn::Order;
 

@@ -2,10 +2,9 @@
 //! options for.
 
 use super::call::{call, counted, position};
-use crate::commands::Args;
 use crate::commands::compare::Comparison;
 use crate::commands::limits::check_sources;
-use crate::error::{Done, Failure};
+use crate::commands::{Args, Done, Failure};
 use crate::keys::Keys;
 use crate::keys::strings::value;
 use crate::layout::KEY_BYTES_MAX;
