@@ -16,11 +16,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The crates that are checked.
-const CHECKED: &[&str] = &["testing/sim", "cluster/store"];
+const CHECKED: &[&str] = &["models/redis", "testing/sim", "cluster/store"];
 
 /// The store's folders and the files beside them. Each imports only those before it.
 const STORE_LAYERS: &str = "time api error error_replies counters shared records pending model io outage workers host \
                             replica shards requests snapshots membership repair users control start store";
+
+/// The folders and files of the Redis model. Each imports only those before it.
+const REDIS_LAYERS: &str = "text error layout routing keys collections encodings key_stats gc ops commands apply query \
+                            scripts sessions dedicated waits watches changed_keys cross_shard backup snapshot";
 
 /// Structs whose fields are counted, with their crates.
 const STRUCTS: &[(&str, &str)] = &[
@@ -560,6 +564,12 @@ fn no_circle_among_the_files_of_a_crate() {
 #[test]
 fn the_folders_of_the_store_import_one_way() {
     let upward = Sources::read(&crates().join("cluster/store/src")).upward_imports(STORE_LAYERS);
+    assert!(upward.is_empty(), "{upward:#?}");
+}
+
+#[test]
+fn the_folders_of_the_redis_model_import_one_way() {
+    let upward = Sources::read(&crates().join("models/redis/src")).upward_imports(REDIS_LAYERS);
     assert!(upward.is_empty(), "{upward:#?}");
 }
 

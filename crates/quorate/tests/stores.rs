@@ -70,7 +70,8 @@ fn a_store_is_labelled_drained_and_removed_and_its_id_is_gone() {
     let by_address = format!("undrain {}", cluster.nodes[1].addr());
     expect_output(&cluster, &by_address, "store 2: active");
     expect_output(&cluster, "drain 2 --json", r#"{"service":"draining","store":2}"#);
-    let why = "quorate: store 2 is draining, and is to hold nothing more; `quorate ctl undrain 2` lets it";
+    let why =
+        "quorate: store 2 is draining, so it takes no new replicas; `quorate ctl undrain 2` ends the drain";
     refused(&cluster, "replica add 1 2", why);
     for _ in 0..2 {
         let said = "store 2: removed\nits process may be stopped now, and its directory erased";

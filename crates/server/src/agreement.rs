@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use quorate_proto::KeySpace;
-use quorate_resp::client::Findings;
+use quorate_resp::Findings;
 use quorate_storage::StoreId;
 use quorate_store::LeaseTiming;
 

@@ -24,7 +24,7 @@ use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use quorate_proto::Topic;
-use quorate_resp::client::{ClientSession, Numbering, Output};
+use quorate_resp::{ClientSession, Numbering, Output};
 use quorate_store::{RouteMode, Worker};
 use quorate_tls::Stream;
 

@@ -1,8 +1,8 @@
 //! Runs the `QUORATE` commands that are about this node and not about keys.
 
 use quorate_raft::Role;
-use quorate_resp::client::{NodeCommand, QUORATE_SUBCOMMANDS};
 use quorate_resp::wire::RespValue;
+use quorate_resp::{NodeCommand, QUORATE_SUBCOMMANDS};
 use quorate_storage::ShardId;
 use quorate_store::{Applied, ReplicaStatus};
 

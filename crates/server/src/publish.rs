@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use quorate_proto::OnDemand;
 use quorate_raft::Role;
-use quorate_resp::client::NodeView;
+use quorate_resp::NodeView;
 use quorate_store::rsm::CONTROLLER;
 use quorate_store::{ReplicaStatus, Standing, Store, Times};
 use quorate_transport::{Circuits, Peers, WorkerLinks};

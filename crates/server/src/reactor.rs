@@ -34,7 +34,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mio::{Events, Poll, Token};
-use quorate_resp::client::LatencyEvent;
+use quorate_resp::LatencyEvent;
 use quorate_store::{Input, Registration, Store, StoreError, Times};
 use quorate_transport::WorkerLinks;
 

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use quorate_acl::Table;
 use quorate_lua::{CutOff, Flags, Interpreter, MemoryPool, Script, Share};
 use quorate_proto::{Library, RedisVersion, Reply};
-use quorate_resp::client::Caller;
+use quorate_resp::Caller;
 use quorate_storage::ShardId;
 use quorate_store::kv::scripts::{Runner, ScriptCall, ScriptMode, Shard};
 use quorate_store::{Round, Rounded, Store, StoreError, Times};

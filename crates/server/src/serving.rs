@@ -3,7 +3,7 @@
 //! They should as long as it reaches the leader of any shard. Requiring all shards, as `/readyz` does, would take every
 //! node out of service when one shard is down.
 
-use quorate_resp::client::{NodeView, StoreInfo};
+use quorate_resp::{NodeView, StoreInfo};
 use quorate_storage::StoreId;
 use quorate_store::{ShardRoute, Standing};
 

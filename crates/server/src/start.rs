@@ -106,7 +106,7 @@ impl Node {
             let wake = move || drop(waker.wake());
             let log_sync = match config.log_sync {
                 // The first worker relays messages for the others, which must not wait for its syncs.
-                LogSync::Auto if worker.is_first() && worker.has_company() => LogSync::Thread,
+                LogSync::Auto if worker.is_first() && worker.has_other_workers() => LogSync::Thread,
                 log_sync => log_sync,
             };
             let log = LogWriter::spawn(log, log_sync, wake.clone())

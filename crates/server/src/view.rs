@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use quorate_proto::{KeySpace, StoreRecord};
-use quorate_resp::client::{
+use quorate_resp::wire::Limits;
+use quorate_resp::{
     Access, ClientLimits, Findings, Leaders, NodeStats, NodeView, Numbering, ScriptTexts, Sentinel, StoreInfo,
 };
-use quorate_resp::wire::Limits;
 use quorate_storage::StoreId;
 use quorate_store::{RouteMode, SLOTS, ShardRoute, Store};
 
@@ -104,9 +104,9 @@ impl ViewKeeper {
                 },
                 pipeline_depth_max: config.pipeline_depth_max,
                 pipeline_order: match config.pipeline_order {
-                    PipelineOrder::Slot => quorate_resp::client::PipelineOrder::Slot,
-                    PipelineOrder::Work => quorate_resp::client::PipelineOrder::Work,
-                    PipelineOrder::Full => quorate_resp::client::PipelineOrder::Full,
+                    PipelineOrder::Slot => quorate_resp::PipelineOrder::Slot,
+                    PipelineOrder::Work => quorate_resp::PipelineOrder::Work,
+                    PipelineOrder::Full => quorate_resp::PipelineOrder::Full,
                 },
                 output_bytes_max: OUTPUT_BYTES_MAX,
                 pipeline_bytes_max: config.pipeline_bytes_max,

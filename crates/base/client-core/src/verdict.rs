@@ -30,7 +30,7 @@ pub(crate) enum Verdict {
     SessionFromFuture,
 }
 
-/// Interprets a reply. `docs/commands.md` explains the errors.
+/// Interprets a reply. `docs/guarantees.md` explains the errors.
 pub(crate) fn of(reply: Reply) -> Verdict {
     let text = match reply {
         Reply::Error(text) => text,

@@ -95,7 +95,7 @@ pub(crate) fn change(config: &Config, command: &PlacementCommand) -> Result<Opti
         PlacementCommand::Move { shard, group } => move_shard(config, *shard, *group)?,
         PlacementCommand::Regroup { group, add, remove } => regroup(config, *group, add, remove)?,
         PlacementCommand::Rebalance => Delta {
-            shards: shared_out(config, &config.groups),
+            shards: rebalanced(config, &config.groups),
             ..Delta::default()
         },
         PlacementCommand::Split {
@@ -141,7 +141,7 @@ fn grouped(config: &Config, groups: &Groups) -> Delta {
     let mut all = config.groups.clone();
     all.extend(groups.clone());
     Delta {
-        shards: shared_out(config, &all),
+        shards: rebalanced(config, &all),
         groups: groups
             .iter()
             .map(|(group, stores)| (*group, Some(stores.clone())))
@@ -156,7 +156,7 @@ fn leave(config: &Config, groups: &BTreeSet<GroupId>) -> Result<Delta, CommandEr
     let mut left = config.groups.clone();
     left.retain(|group, _| !groups.contains(group));
     Ok(Delta {
-        shards: shared_out(config, &left),
+        shards: rebalanced(config, &left),
         groups: groups.iter().map(|group| (*group, None)).collect(),
     })
 }
@@ -253,7 +253,7 @@ pub(crate) fn unrecorded(config: &Config, map: &ShardMap) -> Vec<PlacementComman
 }
 
 /// The shards that change their group when rebalanced over `groups`, with their new place.
-fn shared_out(config: &Config, groups: &Groups) -> BTreeMap<ShardId, Place> {
+fn rebalanced(config: &Config, groups: &Groups) -> BTreeMap<ShardId, Place> {
     let ids: Vec<GroupId> = groups.keys().copied().collect();
     let owners = config
         .shards

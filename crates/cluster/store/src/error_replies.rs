@@ -66,7 +66,9 @@ pub fn unknown_reason(reason: UnknownReason) -> &'static str {
         }
         UnknownReason::Snapshot => "the outcome was lost to a snapshot",
         UnknownReason::Removed => "the replica that took it was removed",
-        UnknownReason::NoRoom => "its reply was dropped, because replies took more than clients_bytes_max",
+        UnknownReason::ReplyDropped => {
+            "its reply was dropped, because replies took more than clients_bytes_max"
+        }
         _ => "the outcome was lost",
     }
 }

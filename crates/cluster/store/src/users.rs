@@ -168,7 +168,7 @@ impl UserCopy {
 
     /// Whether a store's messages are ignored, because it has no users and so may be serving anybody (U3).
     #[must_use]
-    pub fn shuns(&self, store: StoreId, now_us: u64) -> bool {
+    pub fn ignores(&self, store: StoreId, now_us: u64) -> bool {
         !self.are_none()
             && now_us >= self.grace_end_us
             && self.peers.get(&store).is_none_or(|peer| peer.has.change == 0)

@@ -180,7 +180,7 @@ impl Selector {
         self.keys.as_ref().is_none_or(|keys| keys.iter().any(has_all))
     }
 
-    pub(crate) fn judge(&self, request: &Request<'_>) -> Result<(), Denial> {
+    pub(crate) fn authorize(&self, request: &Request<'_>) -> Result<(), Denial> {
         if !self.commands.allow(request.command, request.first_argument) {
             return Err(Denial::Command);
         }

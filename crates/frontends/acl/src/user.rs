@@ -121,10 +121,10 @@ impl User {
     ///
     /// # Errors
     /// The part of the request that is not allowed.
-    pub fn judge(&self, request: &Request<'_>) -> Result<(), Denial> {
+    pub fn authorize(&self, request: &Request<'_>) -> Result<(), Denial> {
         let mut told = Denial::Command;
         for selector in &self.selectors {
-            match selector.judge(request) {
+            match selector.authorize(request) {
                 Ok(()) => return Ok(()),
                 Err(denial) => told = told.max(denial),
             }
@@ -142,21 +142,21 @@ impl User {
     #[must_use]
     pub fn may_read_any_key(&self, request: &Request<'_>) -> bool {
         let mut selectors = self.selectors.iter();
-        selectors.any(|selector| selector.reads_all_keys() && selector.judge(request).is_ok())
+        selectors.any(|selector| selector.reads_all_keys() && selector.authorize(request).is_ok())
     }
 
     /// Whether the user may run a command that writes keys which it does not name.
     #[must_use]
     pub fn may_write_any_key(&self, request: &Request<'_>) -> bool {
         let mut selectors = self.selectors.iter();
-        selectors.any(|selector| selector.writes_all_keys() && selector.judge(request).is_ok())
+        selectors.any(|selector| selector.writes_all_keys() && selector.authorize(request).is_ok())
     }
 
     /// Whether the user may run a command on all keys in `[start, end)`. An empty `end` is unbounded.
     #[must_use]
     pub fn may_use_range(&self, request: &Request<'_>, start: &[u8], end: &[u8], needed: Rights) -> bool {
         let mut selectors = self.selectors.iter();
-        selectors.any(|selector| selector.covers(start, end, needed) && selector.judge(request).is_ok())
+        selectors.any(|selector| selector.covers(start, end, needed) && selector.authorize(request).is_ok())
     }
 
     pub(crate) fn apply(&mut self, rule: &Rule) -> Result<(), Problem> {

@@ -2,7 +2,7 @@
 //!
 //! Every request first passes [`Access::admission`], which checks that the node's users are current. It then needs a
 //! login from [`Access::log_in`], [`Access::log_in_by_certificate`] or [`Login::without_password`], and finally passes
-//! the permission check, [`judge`].
+//! the permission check, [`authorize`].
 
 use std::fmt;
 use std::sync::Arc;
@@ -97,8 +97,8 @@ impl Access {
 /// # Errors
 /// The command, key or channel that the user's rules forbid.
 #[inline]
-pub fn judge(user: &User, request: &Request<'_>) -> Result<(), Forbidden> {
-    user.judge(request).map_err(|denial| {
+pub fn authorize(user: &User, request: &Request<'_>) -> Result<(), Forbidden> {
+    user.authorize(request).map_err(|denial| {
         let object = match denial {
             Denial::Command => request.command.as_bytes(),
             Denial::Key(at) => request.keys[at].0,

@@ -24,7 +24,7 @@ mod request;
 mod survey;
 
 pub use audit::{AUDIT, Audit, who};
-pub use gate::{Access, Admission, Attempt, CUT_OFF, Denied, Forbidden, Refusal, judge, quoted};
+pub use gate::{Access, Admission, Attempt, CUT_OFF, Denied, Forbidden, Refusal, authorize, quoted};
 pub use listing::{Field, Listing, Row, route_row};
 pub use outcome::{Done, Expected, Failed, Fault, Outcome};
 pub use request::{Prepared, Request, placement_words};

@@ -13,7 +13,7 @@ use quorate_store::rsm::CONTROLLER;
 use quorate_store::{ShardRoute, Target};
 
 use crate::arguments::{self, Invalid};
-use crate::gate::{Forbidden, judge};
+use crate::gate::{Forbidden, authorize};
 use crate::listing::Listing;
 use crate::ordered::Call;
 use crate::outcome::Expected;
@@ -73,7 +73,7 @@ impl Request {
     ///
     /// # Errors
     /// What its rules forbid.
-    pub fn judge(&self, user: &User) -> Result<(), Forbidden> {
+    pub fn authorize(&self, user: &User) -> Result<(), Forbidden> {
         let (command, first_argument) = match self {
             Self::Observe => ("info", "server"),
             Self::Survey(subject) => survey_right(*subject),
@@ -87,15 +87,15 @@ impl Request {
             Self::Transfer(..) => ("quorate|transfer", ""),
             Self::Split(..) | Self::SplitAt(..) => ("quorate|split", ""),
             Self::Losses(_) | Self::Recover(..) => ("quorate|recover", ""),
-            Self::Ordered(call) => return call.judge(user),
-            Self::Malformed(like, _) => return like.judge(user),
+            Self::Ordered(call) => return call.authorize(user),
+            Self::Malformed(like, _) => return like.authorize(user),
         };
         let request = quorate_acl::Request {
             command,
             first_argument: first_argument.as_bytes(),
             ..Default::default()
         };
-        judge(user, &request)
+        authorize(user, &request)
     }
 
     /// The equivalent command for the audit log, if the request is audited.

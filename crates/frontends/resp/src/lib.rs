@@ -48,8 +48,3 @@ pub use connection::pipeline::PipelineOrder;
 pub use connection::reply::listing::write_field;
 pub use connection::session::ClientSession;
 pub use quorate_api::{Access, Refusal};
-
-#[doc(hidden)]
-pub mod client {
-    pub use crate::*;
-}

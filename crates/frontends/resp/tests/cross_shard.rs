@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use quorate_proto::{
     Answer, CLUSTER_VERSION_MAX, COORDINATOR_SLOT, ForwardBody, Op, Query, Reply, UnknownReason,
 };
-use quorate_resp::client::PipelineOrder;
+use quorate_resp::PipelineOrder;
 use quorate_store::kv::commands::{self, Spec, spec::PipelineRole};
 use quorate_store::kv::slot_of;
 use quorate_store::{ClientOutcome, ClientRequest, Refusal, RouteMode, Target};

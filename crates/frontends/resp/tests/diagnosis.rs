@@ -1,8 +1,8 @@
 //! SLOWLOG, LATENCY, MONITOR, MEMORY USAGE, CLIENT REPLY and hot keys, by a clock that the tests set.
 
 use quorate_proto::{CLUSTER_VERSION_MAX, SAMPLED_ONE_IN};
-use quorate_resp::client::{ClientSession, LatencyEvent, SUBSCRIBER_BYTES_MAX};
 use quorate_resp::latency::{Latencies, Throttle};
+use quorate_resp::{ClientSession, LatencyEvent, SUBSCRIBER_BYTES_MAX};
 use quorate_store::{ClientOutcome, RouteMode};
 use quorate_testing::resp::encode;
 

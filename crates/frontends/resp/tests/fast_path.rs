@@ -1,7 +1,7 @@
 //! Which commands a session offers to the store's fast path, and that their replies stay in order.
 
 use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Op, PlainSet, Query};
-use quorate_resp::client::ClientContext;
+use quorate_resp::ClientContext;
 use quorate_store::{ClientOutcome, FastPath, RequestId, Times};
 
 use crate::client_support::{Harness, view};

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use quorate_proto::Answer;
-use quorate_resp::client::ClientSession;
+use quorate_resp::ClientSession;
 use quorate_store::{ClientOutcome, ClientRequest};
 use quorate_testing::resp::encode;
 
@@ -31,7 +31,7 @@ impl Model {
     fn reply(&mut self, words: &[String]) -> String {
         if let Some(word) = words.iter().find(|word| word.len() > ARGUMENT_BYTES_MAX) {
             return format!(
-                "-ERR an argument of {} bytes is longer than the {ARGUMENT_BYTES_MAX} that are taken \
+                "-ERR an argument of {} bytes is longer than the {ARGUMENT_BYTES_MAX} that are allowed \
                  (frame_bytes_max); nothing was run\r\n",
                 word.len()
             );

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_proto::{Answer, Feature, Topic, TopicKind};
-use quorate_resp::client::{ClientSession, Message};
+use quorate_resp::{ClientSession, Message};
 use quorate_store::ClientOutcome;
 
 use crate::client_support::redis::{Pair, Redis};

@@ -6,8 +6,8 @@ use std::io::Read;
 use bytes::Bytes;
 use quorate_model_redis::commands::dump::Input as _;
 use quorate_model_redis::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use quorate_resp::client::{Inspected, inspect};
 use quorate_resp::wire::split_line;
+use quorate_resp::{Inspected, inspect};
 
 use super::parts::ReadOptions;
 use crate::input::Input;

@@ -9,7 +9,7 @@ use quorate_model_redis::KEY_BYTES_MAX;
 use quorate_model_redis::commands::dump::replay::{Head, Replay};
 use quorate_model_redis::commands::dump::{self, Input as _, Reader};
 use quorate_model_redis::commands::{Failure as Refusal, Stop};
-use quorate_resp::client::{Inspected, inspect};
+use quorate_resp::{Inspected, inspect};
 use quorate_storage::engine::LsmEngine;
 use tempfile::TempDir;
 

@@ -18,7 +18,7 @@ pub const BYTES_PER_ROW: usize = 1024;
 /// The cost, in rows, of seeking to the start of a range.
 const SEEK_ROWS: u64 = 4;
 
-/// A view whose reads are [postponed](EngineError::postponed) once they exceed a budget.
+/// A view whose reads are [postponed](EngineError::would_block) once they exceed a budget.
 pub struct Budgeted<'a> {
     view: &'a dyn View,
     waits: bool,
@@ -76,7 +76,7 @@ impl<'a> Budgeted<'a> {
 
     #[cold]
     fn note(&self, error: &EngineError) {
-        self.is_cold.set(self.is_cold.get() || error.is_postponed());
+        self.is_cold.set(self.is_cold.get() || error.is_would_block());
     }
 
     fn counted<'s>(&'s self, open: impl FnOnce() -> Pairs<'s>) -> Pairs<'s> {
@@ -138,7 +138,7 @@ impl View for Budgeted<'_> {
     fn charge(&self, rows: u64) -> Result<(), EngineError> {
         let Some(left) = self.left.get().checked_sub(rows) else {
             self.is_spent.set(true);
-            return Err(EngineError::postponed());
+            return Err(EngineError::would_block());
         };
         self.left.set(left);
         Ok(())

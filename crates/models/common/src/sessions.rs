@@ -121,7 +121,7 @@ pub fn standing(
     };
     let answer = match row.held.swap_remove(at).kept {
         Kept::Here(answer) => answer,
-        Kept::Apart { .. } => {
+        Kept::OwnRow { .. } => {
             let key = answer_key(space, session.client, session.seq, session.position);
             let bytes = get(&key)?.ok_or_else(|| malformed("session row without its answer"))?;
             AnswerRow::decode(&bytes).map_err(|_| malformed("answer row"))?
@@ -181,7 +181,7 @@ pub fn record(
             let bytes = (key.len() + value.len()) as u32;
             totals.bytes += u64::from(bytes);
             txn.put(key, value);
-            Kept::Apart { bytes }
+            Kept::OwnRow { bytes }
         };
         let (seq, position) = (session.seq, session.position);
         let held = HeldAnswer { seq, position, kept };
@@ -205,7 +205,7 @@ pub fn record(
 /// one.
 fn drop_answer(txn: &mut Txn<'_>, space: Space, totals: &mut SessionTotals, client: u128, held: &HeldAnswer) {
     totals.answers -= 1;
-    if let Kept::Apart { bytes } = held.kept {
+    if let Kept::OwnRow { bytes } = held.kept {
         totals.bytes -= u64::from(bytes);
         txn.delete(answer_key(space, client, held.seq, held.position));
     }
@@ -306,7 +306,7 @@ pub fn divide(
         for held in all {
             let apart = match &held.kept {
                 Kept::Here(_) => None,
-                Kept::Apart { .. } => {
+                Kept::OwnRow { .. } => {
                     let key = answer_key(from, client, held.seq, held.position);
                     let bytes = view
                         .get(&key)?
@@ -315,13 +315,13 @@ pub fn divide(
                 }
             };
             let routed_by = match (&held.kept, &apart) {
-                (Kept::Apart { .. }, Some((_, bytes))) => {
+                (Kept::OwnRow { .. }, Some((_, bytes))) => {
                     AnswerRow::decode(bytes)
                         .map_err(|_| malformed("answer row"))?
                         .slot
                 }
                 (Kept::Here(answer), _) => answer.slot,
-                (Kept::Apart { .. }, None) => None,
+                (Kept::OwnRow { .. }, None) => None,
             };
             // The answer to a write on the whole shard stays with the parent, because a retry is sent there.
             if routed_by.is_none_or(|of| of < slot) {
@@ -413,7 +413,7 @@ pub fn oldest(
         answers += row.held.len();
         let apart = |held: &HeldAnswer| match held.kept {
             Kept::Here(_) => 0,
-            Kept::Apart { bytes } => u64::from(bytes),
+            Kept::OwnRow { bytes } => u64::from(bytes),
         };
         let held: u64 = row.held.iter().map(apart).sum();
         found.push(Oldest {
@@ -446,7 +446,7 @@ pub fn count(view: &dyn View, space: Space) -> Result<SessionTotals, EngineError
             apart += row
                 .held
                 .iter()
-                .filter(|held| matches!(held.kept, Kept::Apart { .. }))
+                .filter(|held| matches!(held.kept, Kept::OwnRow { .. }))
                 .count();
         }
     }

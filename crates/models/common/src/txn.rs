@@ -109,7 +109,7 @@ impl<'a> Txn<'a> {
     #[inline]
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         if self.is_spent() {
-            return Err(EngineError::postponed());
+            return Err(EngineError::would_block());
         }
         match self.change_of(key) {
             Some(value) => {
@@ -183,7 +183,7 @@ impl<'a> Txn<'a> {
                 own = self.first_changed(&left, order);
                 self.count(length(self.changes[at].1.as_ref()));
                 if self.is_spent() {
-                    return Some(Err(EngineError::postponed()));
+                    return Some(Err(EngineError::would_block()));
                 }
                 if let Some(value) = &self.changes[at].1 {
                     return Some(Ok((key, value.clone())));

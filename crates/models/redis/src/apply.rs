@@ -93,7 +93,7 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
             };
             Ok(Answer::Int((expired + sweep_garbage(shard, buried)?) as i64))
         }
-        Op::Walked { pass, next } => {
+        Op::ConversionProgress { pass, next } => {
             Walk::advance(shard.txn, shard.generations, *pass, next.clone()).map(|()| Answer::Ok)
         }
         Op::Convert { database, key } => shard.convert_key(*database, key).map(|()| Answer::Ok),

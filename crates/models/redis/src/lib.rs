@@ -95,11 +95,8 @@ pub use changed_keys::changed_keys;
 pub use collections::check_tree;
 pub use commands::{Part, part};
 pub use counts::KeyCounts;
-pub use cross_shard::participant as batches;
-pub use dedicated as apart;
-pub use encodings as forms;
 pub use encodings::feature_of_pair;
-pub use gc::cursor::Frontier;
+pub use gc::cursor::SweepCursor;
 pub use gc::databases::{database_sweep, first_database_deadline};
 pub use gc::elements::element_sweeps;
 pub use gc::expiry::{Due, due, earliest_deadline, first_deadline, needs_sweep, removal_of};
@@ -111,8 +108,8 @@ pub use layout::times::{Clock, EntryTime, ReadTime};
 pub use layout::unsharded::ranges as database_ranges;
 pub use layout::value::{Kind, Stored};
 pub use layout::{
-    DATABASES_SLOT, KEY_BYTES_MAX, Space, Spaces, VALUE_BYTES_MAX, answer_range, buried_range, control_key,
-    control_range, data_key, data_range, element_range, expiry_key, expiry_range, generations_range,
+    DATABASES_SLOT, KEY_BYTES_MAX, Space, Spaces, VALUE_BYTES_MAX, answer_range, control_key, control_range,
+    data_key, data_range, element_range, expiry_key, expiry_range, garbage_range, generations_range,
     own_elements, own_keys, scan_position, session_range, slot_of, slot_of_data_key, slot_ranges,
 };
 pub use ops::resolve;

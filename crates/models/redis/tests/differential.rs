@@ -187,7 +187,7 @@ impl Model {
             | Op::DecideAndPublish { .. }
             | Op::Overdue(_)
             | Op::Ran(_)
-            | Op::Walked { .. }
+            | Op::ConversionProgress { .. }
             | Op::Convert { .. }
             | Op::SweepDatabases { .. } => unreachable!("not generated"),
         }

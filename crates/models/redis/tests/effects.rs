@@ -67,7 +67,7 @@ impl Subject {
     fn new(database: u8, is_new: bool, lines: &str) -> Self {
         let mut view = MapView::default();
         if is_new {
-            view.run(1, &Op::Walked { pass: 0, next: None });
+            view.run(1, &Op::ConversionProgress { pass: 0, next: None });
         }
         let mut subject = Self {
             view,

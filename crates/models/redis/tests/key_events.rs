@@ -3,7 +3,8 @@
 
 use bytes::Bytes;
 use quorate_model_redis::{
-    EntryTime, Frontier, Generations, KeyEvents, Keys, Space, Txn, apply_to, database_sweep, due, removal_of,
+    EntryTime, Generations, KeyEvents, Keys, Space, SweepCursor, Txn, apply_to, database_sweep, due,
+    removal_of,
 };
 use quorate_proto::{Op, Publication, Run, RunIn, SetExpiry};
 use quorate_storage::engine::{Engine as _, ModelDisk, ModelEngine, View as _};
@@ -130,7 +131,7 @@ fn a_key_expires_in_the_database_that_has_it_then() {
         "set flushed 1 px 10; flushdb; set a 1 px 20; set read 1 px 5",
     );
     assert_eq!(shard.apply(50, &removal_of(2, "read".into())), ["2 expired read"]);
-    let (deadlines, marks) = (&mut Frontier::default(), &mut Frontier::default());
+    let (deadlines, marks) = (&mut SweepCursor::default(), &mut SweepCursor::default());
     let sweep = database_sweep(&shard.0[0].0, SPACE, 50, deadlines, marks).unwrap();
     assert_eq!(
         shard.apply(50, &sweep.unwrap()),

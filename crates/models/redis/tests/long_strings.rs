@@ -2,7 +2,7 @@
 //! conversion.
 
 use bytes::Bytes;
-use quorate_model_redis::{Generations, Space, Spaces, Stored, Txn, commands, feature_of_pair, forms};
+use quorate_model_redis::{Generations, Space, Spaces, Stored, Txn, commands, encodings, feature_of_pair};
 use quorate_proto::{Answer, Feature, ForwardBody, Op, Query, Run, Token};
 use quorate_random::Rng;
 
@@ -53,7 +53,7 @@ fn run(view: &mut MapView, lines: &str) -> Vec<Token> {
 
 /// Returns whether the conversion had work.
 fn convert(view: &mut MapView) -> bool {
-    let ops = forms::search(view, SPACES).unwrap();
+    let ops = encodings::search(view, SPACES).unwrap();
     // An entry may come twice.
     for op in ops.iter().chain(ops.last()) {
         assert_eq!(view.run(1, op), Answer::Ok);
@@ -208,7 +208,7 @@ fn a_batch_that_brings_an_old_form_has_the_keys_walked_again() {
         let mut view = converted();
         let mut txn = Txn::new(&view);
         assert_eq!(
-            forms::note_batch(&mut txn, &mut Generations::default(), &changes).unwrap(),
+            encodings::note_batch(&mut txn, &mut Generations::default(), &changes).unwrap(),
             is_new
         );
         let mut batch = txn.into_batch();

@@ -30,7 +30,7 @@ impl Shard {
     }
 
     fn attempt(&self, op: &Op) -> Result<(Answer, WriteBatch), EngineError> {
-        let mut generations = Generations::new(SPACE).with_new_forms(self.has_new_forms);
+        let mut generations = Generations::new(SPACE).with_new_encodings(self.has_new_forms);
         let mut txn = Txn::new(&self.engine);
         Ok((apply(&mut txn, SPACE, 1, &mut generations, op)?, txn.into_batch()))
     }
@@ -328,7 +328,7 @@ fn many_new_members_read_and_write_each_page_once() {
     let line = format!("zadd k {}", many(1000, "#0 new#"));
     let (mut txn, mut generations) = (
         Txn::new(&shard.engine),
-        Generations::new(SPACE).with_new_forms(true),
+        Generations::new(SPACE).with_new_encodings(true),
     );
     apply(&mut txn, SPACE, 1, &mut generations, &op_of(&line)).unwrap();
     assert!(

@@ -390,9 +390,11 @@ fn op(of: &Op) -> String {
         Op::SweepDatabases { until_ms, .. } => {
             format!("(databases 1 to 15: what has expired by {until_ms} or is gone is removed)")
         }
-        Op::Walked { pass: 0, .. } => "(the conversion of large keys begins)".to_owned(),
-        Op::Walked { pass, next: None } => format!("(conversion of large keys: pass {pass} ends)"),
-        Op::Walked { pass, .. } => format!("(conversion of large keys: pass {pass} goes on)"),
+        Op::ConversionProgress { pass: 0, .. } => "(the conversion of large keys begins)".to_owned(),
+        Op::ConversionProgress { pass, next: None } => {
+            format!("(conversion of large keys: pass {pass} ends)")
+        }
+        Op::ConversionProgress { pass, .. } => format!("(conversion of large keys: pass {pass} goes on)"),
         Op::Convert { database, key } => format!("(database {database}: {} is converted)", shown(key)),
         Op::Load { slot, records } => {
             format!("(restore: {} bytes of keys from slot {slot} on)", records.len())

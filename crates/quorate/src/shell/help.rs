@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use quorate_resp::client::{ArgumentHelp, CommandHelp, manual};
 use quorate_resp::wire::split_line;
+use quorate_resp::{ArgumentHelp, CommandHelp, manual};
 
 static COMMANDS: LazyLock<Vec<CommandHelp>> = LazyLock::new(manual);
 /// The shell's built-in commands. QUIT is already in the table.

@@ -50,6 +50,7 @@ macro_rules! pages {
 }
 
 pages! {
+    courses: "docs/courses.md", "needs grpcio-tools";
     readme: "README.md", "needs redis-cli";
     start: "docs/start.md", "needs redis-py";
     operations: "docs/operations.md", "needs curl";

@@ -226,7 +226,7 @@ wire! {
         SettleAt(Address) = 56,
         /// The leader records how far it has converted the shard's large keys to their new encodings. From the first
         /// such entry on, the shard writes the new encodings. Answers Ok.
-        Walked {
+        ConversionProgress {
             /// The number of the pass over all keys.
             pass: u64,
             /// The row, without the shard's prefix, at which the pass continues; `None` at its end.
@@ -325,7 +325,7 @@ wire! {
 impl Op {
     /// Splits an [`Op::Sets`] into its single writes. Any other operation yields itself.
     #[must_use]
-    pub fn unbundled(self) -> Vec<Op> {
+    pub fn into_single_writes(self) -> Vec<Op> {
         match self {
             Op::Sets { sets, .. } => sets.iter().map(sets::PlainSet::to_op).collect(),
             op => vec![op],
@@ -372,7 +372,7 @@ impl Op {
             Op::ForgetSessions { .. } => Some(Feature::Backups),
             Op::Sets { .. } => Some(Feature::LargeKeys),
             Op::Ran(_) => Some(Feature::Queues),
-            Op::Walked { .. } | Op::Convert { .. } => Some(Feature::LargeKeys),
+            Op::ConversionProgress { .. } | Op::Convert { .. } => Some(Feature::LargeKeys),
             Op::Prepare(_) | Op::Finish(_) | Op::CrossShard(_) | Op::Decide(_) => Some(Feature::CrossShard),
             Op::Overdue(_) | Op::DecideAndPublish { .. } => Some(Feature::MessageOrder),
             Op::Control(command) => command.feature(),
@@ -421,7 +421,7 @@ impl Op {
             | Op::FlushDatabases
             | Op::SweepDatabases { .. }
             | Op::SweepElements { .. }
-            | Op::Walked { .. }
+            | Op::ConversionProgress { .. }
             | Op::Load { .. }
             | Op::ForgetSessions { .. }
             | Op::ForgetSessionsAt(_)

@@ -210,7 +210,7 @@ wire! {
         /// The replica was removed before it learned whether the entry was committed.
         Removed = 16,
         /// The leader had no memory left for the answer. Only clients see this reason, as with `NoLeader`.
-        NoRoom = 96,
+        ReplyDropped = 96,
     }
 }
 
@@ -330,7 +330,7 @@ wire! {
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum SnapshotState {
         /// The snapshot is being sent. Repeated periodically, to show that the sender is alive.
-        Feeding = 1,
+        Sending = 1,
         /// Every chunk was acknowledged.
         Delivered = 2,
         /// Not sent, or given up. The leader must find another way.

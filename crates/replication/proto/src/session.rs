@@ -64,7 +64,7 @@ pub enum Kept {
     /// Inline in the session's row. Most answers are small enough for that.
     Here(AnswerRow),
     /// In a separate row.
-    Apart {
+    OwnRow {
         /// Bytes that the row takes, key and value; above zero.
         bytes: u32,
     },
@@ -172,14 +172,14 @@ impl Wire for Kept {
                 out.push(0);
                 answer.put(out);
             }
-            Kept::Apart { bytes } => put_varint(out, u64::from(*bytes)),
+            Kept::OwnRow { bytes } => put_varint(out, u64::from(*bytes)),
         }
     }
 
     fn take(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
         Ok(match reader.varint(what)? {
             0 => Kept::Here(AnswerRow::take(reader, what)?),
-            bytes => Kept::Apart { bytes },
+            bytes => Kept::OwnRow { bytes },
         })
     }
 

@@ -328,7 +328,10 @@ fn commands_of_a_restore_have_a_version_of_their_own() {
 fn conversions_need_version_11() {
     let (key, next) = (Bytes::from_static(b"k"), Some(Bytes::from_static(b"d")));
     for (op, end) in [
-        (Op::Walked { pass: 2, next }, &[100, 2, 1, 1, b'd'][..]),
+        (
+            Op::ConversionProgress { pass: 2, next },
+            &[100, 2, 1, 1, b'd'][..],
+        ),
         (Op::CountKeys, &[104]),
         (Op::Convert { database: 3, key }, &[101, 3, 1, b'k']),
     ] {

@@ -345,7 +345,7 @@ impl ActiveCall {
                 }
             }
         };
-        if let Err(forbidden) = request.judge(login.user()) {
+        if let Err(forbidden) = request.authorize(login.user()) {
             steps.push(self.refused(forbidden.reason(), &forbidden.object, login.user().name()));
             return Err(Denied::Forbidden(forbidden));
         }

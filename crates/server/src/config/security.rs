@@ -175,7 +175,7 @@ fn password(layer: &ConfigLayer) -> Result<Option<Secret>, ConfigError> {
     };
     let password = password.map_err(ConfigError::Unusable)?;
     // An empty password usually comes from an unset variable, and would leave the node open.
-    if !(1..=quorate_resp::wire::STRANGER_BYTES_MAX).contains(&password.0.len()) {
+    if !(1..=quorate_resp::wire::UNAUTHENTICATED_BYTES_MAX).contains(&password.0.len()) {
         return Err(ConfigError::Unusable(
             "requirepass must have 1 to 16384 bytes".to_owned(),
         ));

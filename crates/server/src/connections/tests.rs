@@ -6,7 +6,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use mio::{Events, Poll};
 use quorate_proto::Answer;
-use quorate_resp::client::{ClientContext, ClientLimits, NodeCommand, NodeStats, NodeView};
+use quorate_resp::{ClientContext, ClientLimits, NodeCommand, NodeStats, NodeView};
 use quorate_storage::{ClusterId, StoreId};
 use quorate_store::{ClientOutcome, ClientRequest};
 
@@ -47,7 +47,7 @@ impl Node {
                 key_events: Default::default(),
                 is_atomic: false,
                 scripts: Default::default(),
-                sentinel: quorate_resp::client::Sentinel::new("mymaster").into(),
+                sentinel: quorate_resp::Sentinel::new("mymaster").into(),
                 diagnosis: Default::default(),
                 secret: 1,
                 access: Default::default(),

@@ -3,7 +3,7 @@
 //! Anybody can open such connections, so they must neither keep other clients out nor delay the reactor.
 
 use mio::Registry;
-use quorate_resp::client::Access;
+use quorate_resp::Access;
 
 use super::{Connection, Connections};
 

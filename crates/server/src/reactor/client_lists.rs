@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use quorate_api::{Done, Failed, Fault, Field, Survey};
 use quorate_proto::{ClientsMessage, ClientsQuery, Feature, PeerMessage, Seen, StopReport, Subject};
-use quorate_resp::client::{ClientSession, reply_about_clients, write_field};
+use quorate_resp::{ClientSession, reply_about_clients, write_field};
 use quorate_storage::StoreId;
 use quorate_store::RequestId;
 

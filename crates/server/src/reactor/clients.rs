@@ -4,8 +4,8 @@
 use std::io::Write as _;
 
 use mio::net::TcpStream;
-use quorate_resp::client::{ClientContext, ClientSession, NodeCommand, Totals};
 use quorate_resp::wire::{RespValue, Writer};
+use quorate_resp::{ClientContext, ClientSession, NodeCommand, Totals};
 use quorate_store::{ClientOutcome, JobKind, ReplicaStatus, RequestId, worker_of};
 use quorate_tls::Stream;
 
@@ -69,9 +69,9 @@ impl Reactor {
         let (mode, wall_ms) = ((view.mode_default, view.numbering), self.times.wall_ms);
         let registry = self.poller.registry();
         match self.connections.add(socket, registry, client, mode, wall_ms) {
-            Ok(at) if has_capacity => {
-                self.with_session(at, |session, context| session.greet(&context.node.access))
-            }
+            Ok(at) if has_capacity => self.with_session(at, |session, context| {
+                session.log_in_by_default(&context.node.access)
+            }),
             // Closing now could lose the refusal, so the connection stays open until the client has had time to read
             // it.
             Ok(at) => self.connections.refuse(at, FULL),

@@ -1,10 +1,10 @@
 //! The buffers between a worker's client sessions and its store, and the measurement of command latency.
 
 use quorate_proto::ForwardBody;
-use quorate_resp::client::{
+use quorate_resp::latency::{Answered, Latencies, Throttle};
+use quorate_resp::{
     ClientContext, ClientSession, Diagnosis, LatencyEvent, NodeCommand, NodeView, PendingAction,
 };
-use quorate_resp::latency::{Answered, Latencies, Throttle};
 use quorate_store::{ClientOutcome, ClientRequest, Effects, Input, RequestId, Store, StoreError, Times};
 
 use crate::connections::Connections;
@@ -175,5 +175,5 @@ fn room_for(connections: &mut Connections, request: &ClientRequest) -> Option<u3
         return None;
     }
     let at = connections.place_of(ClientSession::connection_of(request.id))?;
-    connections.get(at)?.session.room_for(request.id)
+    connections.get(at)?.session.answer_limit_for(request.id)
 }

@@ -1,7 +1,7 @@
 //! Failover for clients that use Redis Sentinel: calls them to this node when theirs is lost, and sends them away when
 //! this node cannot serve.
 
-use quorate_resp::client::{Sentinel, StoreInfo};
+use quorate_resp::{Sentinel, StoreInfo};
 
 use super::Reactor;
 use crate::run::RunError;

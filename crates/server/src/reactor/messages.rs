@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_proto::{Publication, Topic, TopicKind};
-use quorate_resp::client::{Message, NodeView, Numbering, SUBSCRIBER_BYTES_MAX};
+use quorate_resp::{Message, NodeView, Numbering, SUBSCRIBER_BYTES_MAX};
 use quorate_store::kv::glob_match;
 use quorate_store::{Input, Notice, RequestId};
 

@@ -147,7 +147,7 @@ impl Reactor {
         }
         links.events = events;
         for (from, message) in about_clients {
-            if !self.store.users().shuns(from, self.times.mono_us) {
+            if !self.store.users().ignores(from, self.times.mono_us) {
                 // Sessions may continue with further commands, which need current permissions.
                 self.follow_users()?;
                 self.hear_about_clients(from, *message)?;

@@ -1,7 +1,7 @@
 //! Client-side caching (CLIENT TRACKING): sends invalidations to the clients that have read a changed key.
 
 use bytes::Bytes;
-use quorate_resp::client::{ClientContext, ClientSession, Invalidation, Redirect, TrackingPendingAction};
+use quorate_resp::{ClientContext, ClientSession, Invalidation, Redirect, TrackingPendingAction};
 use quorate_store::{Input, RequestId};
 
 use super::Reactor;

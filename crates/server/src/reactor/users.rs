@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_acl::SlowHash;
 use quorate_proto::Feature;
-use quorate_resp::client::{ClientSession, PendingAction, Refusal, describe_audience};
+use quorate_resp::{ClientSession, PendingAction, Refusal, describe_audience};
 use quorate_store::{Input, RequestId, Standing};
 
 use super::Reactor;

@@ -183,7 +183,7 @@ impl Reactor {
     /// Sends the queued messages to the other workers. Must run before anything is written to a socket (K4).
     #[inline]
     pub(super) fn send_to_workers(&mut self) {
-        if !self.worker().has_company() {
+        if !self.worker().has_other_workers() {
             return;
         }
         let (mail, workers) = (self.store.mail(), &mut self.workers);
@@ -199,7 +199,7 @@ impl Reactor {
     /// interrupts its poll.
     #[inline]
     pub(super) fn check_mailbox(&mut self, sleeps: bool) -> MailboxState {
-        if !self.worker().has_company() {
+        if !self.worker().has_other_workers() {
             return MailboxState::Empty;
         }
         self.send_to_workers();
@@ -213,7 +213,7 @@ impl Reactor {
     /// between reading the sockets and running the commands (K4).
     #[inline]
     pub(super) fn take_messages(&mut self) -> Result<(), RunError> {
-        if !self.worker().has_company() {
+        if !self.worker().has_other_workers() {
             self.times = clock::now();
             return Ok(());
         }

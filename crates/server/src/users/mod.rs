@@ -14,7 +14,7 @@ use std::io;
 use std::sync::Arc;
 
 use quorate_acl::{SlowHash, Table};
-use quorate_resp::client::Refusal;
+use quorate_resp::Refusal;
 use quorate_store::{ClientOutcome, Input, RequestId, Times};
 
 use self::changes::{ChangeRequest, Changed, Changes};

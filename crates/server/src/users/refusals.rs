@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use quorate_resp::client::Refusal;
+use quorate_resp::Refusal;
 use quorate_resp::wire::Writer;
 
 /// As in Redis: this many entries are kept, and a refusal that repeats one of the newest few within a minute only

@@ -104,7 +104,7 @@ fn next_count(shards: &Shards, step: u64) -> Option<Count> {
     };
     let led = shards
         .awake()
-        .chain(shards.patrol(step))
+        .chain(shards.visit_hibernating(step))
         .filter(|replica| replica.serves());
     let replica = led
         .filter(outdated)
@@ -112,7 +112,7 @@ fn next_count(shards: &Shards, step: u64) -> Option<Count> {
     Some(Count {
         shard: replica.descriptor().shard,
         of: data_version(replica),
-        parts: replica.model.data_ranges(replica.descriptor()),
+        parts: crate::model::data_ranges(replica.descriptor()),
         after: None,
         bytes: 0,
         search: Search::default(),

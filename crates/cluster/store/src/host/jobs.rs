@@ -63,7 +63,7 @@ impl Searcher for Host {
         let found = work(&view);
         self.allowance.spend(rows - view.left());
         match found {
-            Err(error) if error.is_postponed() => Ok(None),
+            Err(error) if error.is_would_block() => Ok(None),
             found => found.map(Some),
         }
     }

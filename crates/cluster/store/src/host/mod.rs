@@ -238,7 +238,7 @@ impl Host {
     fn for_other_store(&self, outcome: Outcome) -> Outcome {
         match outcome {
             // A newer store finds out by itself whether there is a leader, and asks again for a dropped answer.
-            Outcome::Unknown(UnknownReason::NoLeader | UnknownReason::NoRoom) => {
+            Outcome::Unknown(UnknownReason::NoLeader | UnknownReason::ReplyDropped) => {
                 Outcome::Unknown(UnknownReason::Timeout)
             }
             Outcome::Done(Answer::Error(CommandError::Internal)) if !self.knows(Feature::InternalErrors) => {

@@ -19,8 +19,8 @@ impl Post for Host {
         self.worker().is_first()
     }
 
-    fn has_company(&self) -> bool {
-        self.worker().has_company()
+    fn has_other_workers(&self) -> bool {
+        self.worker().has_other_workers()
     }
 
     fn place(&self) -> (u8, u8) {

@@ -6,12 +6,12 @@
 
 use quorate_proto::{Feature, FirstRegion, SessionTotals};
 
-use super::split::take_birth;
+use super::split::start_new_replica;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::records::descriptor::{Applied, Descriptor, FIRST_EPOCH};
 use crate::shards::Shards;
-use crate::workers::notes::Birth;
+use crate::workers::notes::NewReplica;
 
 pub(crate) fn create(host: &mut Host, shards: &mut Shards, first: &FirstRegion) -> Result<(), StoreError> {
     let Some(nth) = first.members.iter().position(|(_, store)| *store == host.id()) else {
@@ -38,12 +38,12 @@ pub(crate) fn create(host: &mut Host, shards: &mut Shards, first: &FirstRegion) 
     registry.written(&descriptor);
     drop(registry);
     host.counters.replicas_created += 1;
-    let birth = Birth {
+    let new_replica = NewReplica {
         descriptor,
         applied,
         sessions: SessionTotals::default(),
         batch,
         campaigns: nth == 0,
     };
-    take_birth(host, shards, birth)
+    start_new_replica(host, shards, new_replica)
 }

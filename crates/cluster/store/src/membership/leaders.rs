@@ -96,7 +96,9 @@ fn spread(host: &mut Host, shards: &mut Shards, times: Times) -> Result<(), Stor
     {
         return Ok(());
     }
-    let seen = shards.awake().chain(shards.patrol(host.ticks() / SPREAD_TICKS));
+    let seen = shards
+        .awake()
+        .chain(shards.visit_hibernating(host.ticks() / SPREAD_TICKS));
     for at in Vec::from_iter(seen.map(Replica::at)) {
         let preferred = preferred(host, shards, at);
         if preferred != host.id()

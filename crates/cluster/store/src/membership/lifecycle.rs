@@ -61,7 +61,7 @@ impl UnknownShards {
             shards.tell(host, from, shard);
             return Ok(());
         }
-        let must_wait = registry.is_being_born(shard) || host.durability.is_erasing(shard);
+        let must_wait = registry.is_awaiting_start(shard) || host.durability.is_erasing(shard);
         if must_wait || host.is_stopping() {
             return Ok(());
         }
@@ -151,7 +151,7 @@ fn create(
     let records = records.into_iter().map(|(key, value)| (key, Some(value)));
     // A replica that was lost with the engine has forgotten what it acknowledged. It must not vote until it has caught
     // up (P3).
-    let lost_term = registry.orphans_term(shard, own);
+    let lost_term = registry.orphan_term(shard, own);
     let mark = lost_term.map(|term| mark_record(shard, Some(term)));
     let batch = host.write(records.chain(mark).collect())?;
     registry.written(&descriptor);
@@ -207,7 +207,7 @@ pub(crate) fn remove(
     let mut registry = registry.lock();
     // A split on another worker has just written a newer state of this replica (K2). Skip the removal; it is reported
     // again within a second.
-    if registry.is_being_born(shards[at].descriptor().shard) {
+    if registry.is_awaiting_start(shards[at].descriptor().shard) {
         return Ok(());
     }
     end_all(host, shards, at);
@@ -245,11 +245,8 @@ fn end_all(host: &mut Host, shards: &mut Shards, at: usize) {
     drop_split_plan(host, shards, at, Outcome::NotLeader { leader: None });
     let replica = &mut shards[at];
     replica.return_new_writes(host);
-    replica.return_held(host);
+    replica.interrupt(host, replica.not_leader());
     replica.give_up_writes(host, UnknownReason::Removed);
-    for read in replica.take_reads() {
-        replica.retry_read(host, read);
-    }
 }
 
 /// Deletes a removed replica's data and log. Called once its tombstone is durable.

@@ -44,7 +44,7 @@ use crate::replica::dividing::{Division, Halves, halves};
 use crate::replica::stage::Stage;
 use crate::replica::steps::is_settled;
 use crate::shards::Shards;
-use crate::workers::notes::{Birth, Note};
+use crate::workers::notes::{NewReplica, Note};
 use crate::workers::registry::Registry;
 
 /// Election timeouts for which the child's replica on the leader's store keeps campaigning.
@@ -156,7 +156,7 @@ pub(crate) fn apply_split(
 /// has acknowledged since, so it is rebuilt from its peers instead (P3).
 fn is_wanted_here(registry: &Registry, child: ShardId, own: ReplicaId) -> bool {
     !registry.is_removed(child, own)
-        && registry.orphans_term(child, own).is_none()
+        && registry.orphan_term(child, own).is_none()
         && registry.replica_of(child).is_none_or(|here| here == own)
 }
 
@@ -218,9 +218,9 @@ fn divide(host: &mut Host, shards: &mut Shards, at: usize, halves: Halves) -> Re
     registry.written(replica.descriptor());
     if own.is_some() {
         registry.written(&child);
-        registry.set_being_born(shard, true);
+        registry.set_awaiting_start(shard, true);
         drop(registry);
-        let birth = Birth {
+        let new_replica = NewReplica {
             descriptor: child,
             applied,
             sessions: given,
@@ -228,10 +228,10 @@ fn divide(host: &mut Host, shards: &mut Shards, at: usize, halves: Halves) -> Re
             campaigns,
         };
         if host.worker().has(shard) {
-            take_birth(host, shards, birth)?;
+            start_new_replica(host, shards, new_replica)?;
         } else {
             host.team
-                .tell(host.worker().of(shard), Note::Birth(Box::new(birth)));
+                .tell(host.worker().of(shard), Note::NewReplica(Box::new(new_replica)));
         }
     } else {
         host.drop_spaces(batch, shard, child.spaces(), &child.span);
@@ -243,14 +243,18 @@ fn divide(host: &mut Host, shards: &mut Shards, at: usize, halves: Halves) -> Re
 
 /// Creates a new shard's replica on the worker that owns the shard. The replica participates once its initial state is
 /// durable (P4).
-pub(crate) fn take_birth(host: &mut Host, shards: &mut Shards, birth: Birth) -> Result<(), StoreError> {
-    let Birth {
+pub(crate) fn start_new_replica(
+    host: &mut Host,
+    shards: &mut Shards,
+    new_replica: NewReplica,
+) -> Result<(), StoreError> {
+    let NewReplica {
         descriptor: child,
         applied,
         sessions,
         batch,
         campaigns,
-    } = birth;
+    } = new_replica;
     let (shard, own) = (child.shard, child.replica);
     let empty = shards.find(shard);
     let before = empty.map_or(HardState::default(), |at| shards[at].raft.hard_state());
@@ -285,7 +289,7 @@ pub(crate) fn take_birth(host: &mut Host, shards: &mut Shards, birth: Birth) -> 
         shards.push(replica);
     }
     shards.refresh();
-    host.registry().lock().set_being_born(shard, false);
+    host.registry().lock().set_awaiting_start(shard, false);
     host.routes_changed();
     Ok(())
 }

@@ -45,7 +45,10 @@ pub(crate) fn request_split(
         (Some(border), Some(ids)) => match split_at(host, shards, at, border, ids) {
             // The split queues like a write to all slots (C1), and also until subscribers have acknowledged earlier
             // messages (E12).
-            Ok(split) if shards[at].is_guarded() || host.has_subscribers && shards[at].model.publishes() => {
+            Ok(split)
+                if shards[at].is_guarded()
+                    || host.has_subscribers && shards[at].model.sequencer().is_some() =>
+            {
                 shards[at].take_in_turn(host, times, Op::Split(Box::new(split)), None, write);
                 return Ok(());
             }
@@ -175,7 +178,10 @@ fn measure(host: &mut Host, shards: &mut Shards, times: Times, at: usize) -> Res
     };
     let is_own = matches!(write.waiter, Waiter::None);
     let sliced = match stage {
-        Stage::Measuring => Some((replica.model.split_search(), false)),
+        Stage::Measuring => Some((
+            crate::model::SplitSearch::new(replica.descriptor().span.key_space()),
+            false,
+        )),
         Stage::Slicing(search) => search.take()?,
         Stage::AwaitingIds { .. } => None,
     };

@@ -149,7 +149,10 @@ impl Model {
         match (self, &command.op) {
             (Self::Controller(_), Op::Control(command)) => {
                 let (txn, space) = (&mut batch.txn, descriptor.sessions);
-                let machine = batch.machine.as_deref_mut().ok_or_else(EngineError::postponed)?;
+                let machine = batch
+                    .machine
+                    .as_deref_mut()
+                    .ok_or_else(EngineError::would_block)?;
                 Ok(rsm::apply(txn, machine, space, stamp_ms, command))
             }
             (_, Op::Control(_)) => Ok(Answer::Error(CommandError::NotController)),
@@ -272,7 +275,7 @@ impl Model {
             (Self::Coordinator(_), _) => Ok(Served::answer(Answer::Nil)),
             (Self::Ordered(_), _) => ordered::serve(view, context.shard.descriptor, read),
         };
-        if !served.as_ref().is_err_and(EngineError::is_postponed) {
+        if !served.as_ref().is_err_and(EngineError::is_would_block) {
             return served;
         }
         let (shard, wall_ms) = (&context.shard, context.times.wall_ms);

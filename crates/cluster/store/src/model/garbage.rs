@@ -29,7 +29,7 @@ const DATA: [Range; 5] = [
     kv::data_range,
     kv::expiry_range,
     kv::element_range,
-    kv::buried_range,
+    kv::garbage_range,
     kv::key_stats::slot_counts_range,
 ];
 const ORDERED: Range = |space| range_of(quorate_model_ordered::KIND, space);
@@ -38,11 +38,11 @@ const SESSIONS: [Range; 11] = [
     kv::answer_range,
     kv::control_range,
     kv::generations_range,
-    kv::batches::prepared_range,
+    kv::cross_shard::participant::prepared_range,
     kv::database_ranges::table,
     kv::database_ranges::keys,
     kv::database_ranges::elements,
-    kv::database_ranges::buried,
+    kv::database_ranges::garbage,
     kv::database_ranges::counts,
     kv::database_ranges::expiry,
 ];

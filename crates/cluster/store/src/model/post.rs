@@ -13,7 +13,7 @@ pub(crate) trait Post {
     /// Whether this worker speaks for the whole store.
     fn is_first(&self) -> bool;
     /// Whether the store has other workers.
-    fn has_company(&self) -> bool;
+    fn has_other_workers(&self) -> bool;
     /// The number of this worker, and how many the store has.
     fn place(&self) -> (u8, u8);
     fn election_timeout_us(&self) -> u64;

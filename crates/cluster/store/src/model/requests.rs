@@ -120,7 +120,7 @@ pub(crate) fn is_step_of_batch(op: &Op) -> bool {
 #[inline]
 pub(crate) fn slot_of_answer(body: &ForwardBody) -> Option<u16> {
     match body {
-        ForwardBody::Write(Op::CrossShard(across)) => Some(kv::cross_shard::home_slot(&across.work)),
+        ForwardBody::Write(Op::CrossShard(across)) => Some(kv::cross_shard::answer_slot(&across.work)),
         _ => None,
     }
 }
@@ -223,7 +223,7 @@ pub(crate) fn frees_space(op: &Op, wall_ms: u64) -> bool {
         | Op::Persist { .. }
         | Op::SetAllIfAbsent { .. }
         | Op::CompareAndSet { .. }
-        | Op::Walked { .. }
+        | Op::ConversionProgress { .. }
         | Op::Convert { .. }
         | Op::Ran(_)
         | Op::Load { .. } => false,

@@ -1,7 +1,7 @@
 //! Key spaces that leave their shard by a split, whole and empty: Redis's databases from 1 on.
 
 use quorate_model_common::{Space, Txn};
-use quorate_model_redis::{DATABASES_SLOT, apart};
+use quorate_model_redis::{DATABASES_SLOT, dedicated};
 use quorate_proto::{CommandError, ForwardBody, Op, Query, Unsplittable, UnsplittableSet};
 use quorate_request::{Address, Span};
 use quorate_storage::engine::{EngineError, View, WriteBatch};
@@ -18,21 +18,21 @@ pub(crate) fn of_body(body: &ForwardBody) -> Option<Unsplittable> {
 }
 
 pub(crate) fn of_op(op: &Op) -> Option<Unsplittable> {
-    apart::unsplittable_of_op(op)
+    dedicated::unsplittable_of_op(op)
 }
 
 pub(crate) fn of_query(query: &Query) -> Option<Unsplittable> {
-    apart::unsplittable_of_query(query)
+    dedicated::unsplittable_of_query(query)
 }
 
 /// Those that have left a shard, by the rows in its space.
 pub(crate) fn given_away(view: &dyn View, space: Space) -> Result<UnsplittableSet, EngineError> {
-    apart::given_away(view, space)
+    dedicated::given_away(view, space)
 }
 
 /// The only row that [`given_away`] reads.
 pub(crate) fn row_of_given_away(space: Space) -> Vec<u8> {
-    apart::row_of_given_away(space)
+    dedicated::row_of_given_away(space)
 }
 
 /// Whether a split at this address would take one out of the shard.
@@ -49,7 +49,7 @@ pub(crate) fn objection(
     border: &Address,
 ) -> Result<Option<CommandError>, EngineError> {
     Ok(match Unsplittable::database_at(border.slot()) {
-        Some(database) if !apart::is_empty(view, shard.sessions, database)? => {
+        Some(database) if !dedicated::is_empty(view, shard.sessions, database)? => {
             Some(CommandError::DatabaseNotEmpty)
         }
         _ => None,
@@ -59,7 +59,7 @@ pub(crate) fn objection(
 /// Writes the rows with which a shard without keys begins.
 pub(crate) fn begin(txn: &mut Txn<'_>, shard: &Descriptor) {
     if let Some(database) = shard.span.database() {
-        apart::begin(txn, shard.sessions, database);
+        dedicated::begin(txn, shard.sessions, database);
     }
 }
 
@@ -71,7 +71,7 @@ pub(super) fn split_off(
 ) -> Result<(), EngineError> {
     begin(txn, child);
     child.span.database().map_or(Ok(()), |database| {
-        apart::give_away(txn, parent.sessions, database)
+        dedicated::give_away(txn, parent.sessions, database)
     })
 }
 
@@ -103,7 +103,7 @@ pub(crate) fn give_up(
     let (mut txn, mut given_away) = (Txn::new(view), shard.given_away);
     for database in taken_from(&shard.span, apart).databases() {
         if !given_away.contains(Unsplittable::Database(database)) {
-            apart::give_away(&mut txn, shard.sessions, database)?;
+            dedicated::give_away(&mut txn, shard.sessions, database)?;
             given_away = given_away.with(Unsplittable::Database(database));
         }
     }

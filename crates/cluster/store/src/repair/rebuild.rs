@@ -59,13 +59,16 @@ impl fmt::Display for RebuildStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             RebuildStatus::Impossible => f.write_str(
-                "its data is damaged and the other replicas are no quorum that it could be rebuilt from; restore \
+                "its data is damaged and too few other replicas exist to rebuild it; restore \
                  the shard from a backup",
             ),
             RebuildStatus::WaitingFor(stores) => {
                 let stores: Vec<String> = stores.iter().map(ToString::to_string).collect();
                 let list = stores.join(", ");
-                write!(f, "its data is damaged; waiting for sound replicas on stores {list} to answer")
+                write!(
+                    f,
+                    "its data is damaged; waiting for healthy replicas on stores {list} to answer"
+                )
             }
             RebuildStatus::StartingOver => f.write_str("its data is damaged; resetting its log"),
             RebuildStatus::CatchingUp { lost_term } => write!(

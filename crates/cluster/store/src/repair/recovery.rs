@@ -108,7 +108,7 @@ fn silent_us(host: &Host) -> u64 {
 /// An upper bound on the milliseconds from the loss of a leader until the controller has the survivor's report. The
 /// report travels with a heartbeat, and one heartbeat may be lost.
 pub(crate) fn reports_after_ms(host: &Host) -> u64 {
-    let on_the_way = if host.worker().has_company() {
+    let on_the_way = if host.worker().has_other_workers() {
         REPORT_TICKS_MAX
     } else {
         0

@@ -110,7 +110,7 @@ impl Batch {
             if let Outcome::Done(answer) = &write.outcome {
                 match self.room_bytes.checked_sub(answer.bytes() as u64) {
                     Some(left) => self.room_bytes = left,
-                    None => write.outcome = Outcome::Unknown(UnknownReason::NoRoom),
+                    None => write.outcome = Outcome::Unknown(UnknownReason::ReplyDropped),
                 }
             }
         }

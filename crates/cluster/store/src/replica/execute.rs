@@ -120,7 +120,7 @@ impl Run<'_> {
                 };
                 Ok(Attempt::Done(executed, self.state.txn.into_batch()))
             }
-            Err(StoreError::Engine(error)) if error.is_postponed() => {
+            Err(StoreError::Engine(error)) if error.is_would_block() => {
                 self.model.forget_cached(&self.descriptor);
                 let is_long = view.is_spent() || self.state.txn.is_spent();
                 Ok(if is_long {
@@ -153,7 +153,7 @@ impl Run<'_> {
             // Handing the rows to the engine would take as long again. And a command that has swallowed a postponement may
             // have done something else than on other replicas.
             if self.state.txn.is_spent() || view.has_postponed() {
-                return Err(EngineError::postponed().into());
+                return Err(EngineError::would_block().into());
             }
             if *rows >= limits.run_rows {
                 break;
@@ -166,7 +166,7 @@ impl Run<'_> {
         let settled = self.state.settle(&self.descriptor);
         *rows += allowed - view.left();
         if settled.is_ok() && view.has_postponed() {
-            return Err(EngineError::postponed().into());
+            return Err(EngineError::would_block().into());
         }
         Ok(settled?)
     }

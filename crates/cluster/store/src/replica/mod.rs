@@ -26,7 +26,6 @@ pub(crate) mod apply;
 pub(crate) mod backlog;
 pub(crate) mod beside;
 pub(crate) mod changing;
-mod compat;
 pub(crate) mod consensus;
 pub(crate) mod dividing;
 pub(crate) mod execute;

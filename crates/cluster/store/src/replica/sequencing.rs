@@ -139,7 +139,11 @@ impl Replica {
             number,
             steady_ms,
             version: host.version.in_force(),
-            is_out_of_space: self.is_out_of_space(host, &Op::Walked { pass: 0, next: None }, times.wall_ms),
+            is_out_of_space: self.is_out_of_space(
+                host,
+                &Op::ConversionProgress { pass: 0, next: None },
+                times.wall_ms,
+            ),
         };
         let (model, shard) = self.lend();
         for op in model.background_work(host, &shard, tick)? {

@@ -37,7 +37,7 @@ impl Replica {
         match sessions::standing(get, self.descriptor.sessions, &self.sessions, stamp_ms, write, op) {
             Ok(Standing::New(_)) => Ok(None),
             Ok(Standing::Settled(outcome)) => Ok(Some(outcome)),
-            Err(error) if error.is_postponed() => Ok(None),
+            Err(error) if error.is_would_block() => Ok(None),
             Err(error) => Err(error),
         }
     }

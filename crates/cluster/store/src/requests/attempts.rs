@@ -56,7 +56,7 @@ impl Requests {
             }
             Outcome::Superseded | Outcome::NotLeader { .. } | Outcome::StaleEpoch { .. } => {
                 let command = Command::decode(&set_batch.entry).expect("this store has encoded it");
-                for (ticket, op) in tickets.zip(command.op.unbundled()) {
+                for (ticket, op) in tickets.zip(command.op.into_single_writes()) {
                     let routed = Routed::again(*ticket, ForwardBody::Write(op), set_batch.deadline_us);
                     self.attempt_ended_here(host, routed, outcome.clone());
                 }

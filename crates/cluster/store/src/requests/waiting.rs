@@ -21,7 +21,7 @@ impl Requests {
     ///
     /// Writes stay with the former leader for a while, because it usually learns and reports their outcome soon.
     /// Otherwise the new leader would have to be asked about each of them (see `ordering_queues`).
-    pub(crate) fn retry_parked(&mut self, host: &mut Host, shards: &Shards, shard: ShardId) {
+    pub(crate) fn leader_became_known(&mut self, host: &mut Host, shards: &Shards, shard: ShardId) {
         let leader = shards.leader_of(shard);
         for forward in self
             .forwards

@@ -1,6 +1,6 @@
 //! The list of replicas that are awake, that is, not hibernating. Per-tick and per-turn work visits only these, so idle
 //! shards cost almost nothing. Work that must eventually reach hibernating replicas too visits a few at a time
-//! (`patrol`).
+//! (`visit_hibernating`).
 
 use std::collections::BTreeSet;
 
@@ -12,8 +12,8 @@ use crate::shards::Shards;
 
 /// The most replicas that one tick wakes, so that the loss of a store does not stall the worker (Z2).
 pub(crate) const WAKES_PER_TICK: usize = 512;
-/// The number of replicas that one step of `patrol` examines.
-const PATROL_PLACES: usize = 16;
+/// The number of replicas that one step of `visit_hibernating` examines.
+const VISITS_PER_STEP: usize = 16;
 
 impl Shards {
     /// The indexes of the awake replicas, ascending.
@@ -33,15 +33,15 @@ impl Shards {
             .filter_map(move |at| rest.nth(at - std::mem::replace(&mut next, at + 1)))
     }
 
-    /// The number of steps in which `patrol` visits every replica.
-    pub(crate) fn patrol_steps(&self) -> u64 {
-        self.len().div_ceil(PATROL_PLACES).max(1) as u64
+    /// The number of steps in which `visit_hibernating` visits every replica.
+    pub(crate) fn visit_steps(&self) -> u64 {
+        self.len().div_ceil(VISITS_PER_STEP).max(1) as u64
     }
 
     /// A few hibernating replicas, different ones at each step, for work that is not urgent.
-    pub(crate) fn patrol(&self, step: u64) -> impl Iterator<Item = &Replica> {
-        let first = (step % self.patrol_steps()) as usize * PATROL_PLACES;
-        let visited = self.replicas[first..].iter().take(PATROL_PLACES);
+    pub(crate) fn visit_hibernating(&self, step: u64) -> impl Iterator<Item = &Replica> {
+        let first = (step % self.visit_steps()) as usize * VISITS_PER_STEP;
+        let visited = self.replicas[first..].iter().take(VISITS_PER_STEP);
         visited.filter(|replica| replica.is_asleep())
     }
 

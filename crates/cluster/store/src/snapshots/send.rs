@@ -60,7 +60,7 @@ fn next_chunk(
     let view = Budgeted::new(&*sending.view, rows);
     let chunks = read_chunks(&view, (spaces, &span), after.clone(), (1, bytes));
     host.allowance.spend(rows - view.left());
-    if !chunks.as_ref().is_err_and(EngineError::is_postponed) {
+    if !chunks.as_ref().is_err_and(EngineError::is_would_block) {
         return Ok(chunks?.pop());
     }
     let view = sending.view.clone();
@@ -313,7 +313,7 @@ impl Snapshots {
                 .filter_map(|sending| sending.requester)
                 .collect();
             for requester in requesters {
-                report(host, requester, SnapshotState::Feeding);
+                report(host, requester, SnapshotState::Sending);
             }
         }
         self.send_again(host, |sending, ticks| {

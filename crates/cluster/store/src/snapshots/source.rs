@@ -130,7 +130,7 @@ impl Snapshots {
         };
         asked.heard_at = ticks;
         match report.state {
-            SnapshotState::Feeding => Ok(()),
+            SnapshotState::Sending => Ok(()),
             SnapshotState::Delivered => {
                 asked.is_delivered = true;
                 Ok(())
@@ -259,7 +259,7 @@ impl Snapshots {
             Readiness::Ready { at, to } => {
                 self.waiting.remove(&key);
                 self.sending.remove(&key);
-                report(host, requester, SnapshotState::Feeding);
+                report(host, requester, SnapshotState::Sending);
                 self.begin_sending(
                     host,
                     shards,

@@ -211,7 +211,7 @@ fn serve(parts: &mut Parts<'_>, read: &FollowerRead, wall_ms: u64) -> Result<Ser
         contain(|| model::serve_as_follower(&view, descriptor, applied, wall_ms, &read.query, &mut counts));
     host.allowance.spend(rows - view.left());
     Ok(match answer {
-        Err(error) if error.is_postponed() => {
+        Err(error) if error.is_would_block() => {
             let reading =
                 model::reading_as_follower(&*host.engine, descriptor, applied, wall_ms, &read.query);
             Served::Job(reading, JobKind::after(&view))

@@ -265,7 +265,8 @@ impl Store {
                         self.wake(times, shard)?;
                         lifecycle::remove(&mut self.host, &mut self.shards, at, info)?;
                         self.snapshots.forget(&mut self.host, shard);
-                        self.requests.retry_parked(&mut self.host, &self.shards, shard);
+                        self.requests
+                            .leader_became_known(&mut self.host, &self.shards, shard);
                     }
                 }
             } else {
@@ -286,7 +287,7 @@ impl Store {
                 for info in reported {
                     let shard = info.shard;
                     if shards.take_shard_info(host, by, info) {
-                        self.requests.retry_parked(host, shards, shard);
+                        self.requests.leader_became_known(host, shards, shard);
                     }
                 }
                 self.requests.reroute(host, shards, *routed);

@@ -85,7 +85,7 @@ impl Parts<'_> {
         self.host.allowance.spend(rows - view.left());
         let kind = JobKind::after(&view);
         match found {
-            Err(error) if error.is_postponed() => Ok(Served::Job(reading, kind)),
+            Err(error) if error.is_would_block() => Ok(Served::Job(reading, kind)),
             Err(error) => self.host.fail_read(error),
             Ok(found) => Ok(self.conclude(times, Some((at, read)), read.bytes_max, &reading, found)),
         }

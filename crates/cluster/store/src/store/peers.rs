@@ -94,7 +94,7 @@ impl Store {
         from: StoreId,
         message: PeerMessage,
     ) -> Result<(), StoreError> {
-        if self.users.shuns(from, times.mono_us) && !matches!(message, PeerMessage::Users(_)) {
+        if self.users.ignores(from, times.mono_us) && !matches!(message, PeerMessage::Users(_)) {
             return Ok(());
         }
         self.hand_on(times, from, message, |message| Note::Peer { from, message })
@@ -135,7 +135,7 @@ impl Store {
         note: impl FnOnce(PeerMessage) -> Note,
     ) -> Result<(), StoreError> {
         let host = &mut self.host;
-        if host.worker().has_company() {
+        if host.worker().has_other_workers() {
             match host.worker().addressee(&message) {
                 Some(worker) if worker == host.worker().number => {}
                 Some(worker) => {
@@ -194,7 +194,7 @@ impl Store {
             PeerMessage::ShardInfo(info) => {
                 let shard = info.shard;
                 if shards.take_shard_info(host, from, info) {
-                    self.requests.retry_parked(host, shards, shard);
+                    self.requests.leader_became_known(host, shards, shard);
                 }
             }
             PeerMessage::ShardQuery { shard } => shards.tell(host, from, shard),

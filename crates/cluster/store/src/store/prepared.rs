@@ -18,7 +18,7 @@ impl Store {
     pub(super) fn ask_for_decisions(&mut self, times: Times) -> Result<(), StoreError> {
         for nth in 0..self.shards.awake_places().len() {
             let at = self.shards.awake_places()[nth];
-            if let Some(batch) = self.shards[at].model.batch_in_doubt()
+            if let Some(batch) = self.shards[at].model.locks().and_then(|locks| locks.in_doubt())
                 && !self.host.is_stopping()
                 && let Some(id) = self.inquiries.begin(batch)
             {
@@ -45,7 +45,7 @@ impl Store {
             return;
         };
         for replica in self.shards.awake_mut() {
-            if replica.serves() && replica.model.batch_in_doubt() == Some(batch) {
+            if replica.serves() && replica.model.locks().and_then(|locks| locks.in_doubt()) == Some(batch) {
                 let finish = Finish {
                     at: replica.descriptor().span.start().clone(),
                     batch,
@@ -70,7 +70,10 @@ impl Store {
     }
 
     pub(super) fn held_ms(&self, replica: &Replica) -> u64 {
-        let held = replica.model.held_slots(replica.descriptor());
+        let held = replica
+            .model
+            .locks()
+            .and_then(|locks| locks.held(replica.descriptor()));
         held.map_or(0, |(_, ticks)| ticks.saturating_sub(1)) * self.host.options.tick_us / 1000
     }
 
@@ -85,8 +88,11 @@ impl Store {
     }
 
     fn holds(&self) -> impl Iterator<Item = (u32, u64)> {
-        self.shards
-            .awake()
-            .filter_map(|replica| replica.model.held_slots(replica.descriptor()))
+        self.shards.awake().filter_map(|replica| {
+            replica
+                .model
+                .locks()
+                .and_then(|locks| locks.held(replica.descriptor()))
+        })
     }
 }

@@ -243,8 +243,12 @@ impl ReadQueue {
             && let Some((reader, _)) = self.reads.remove(&place)
         {
             let served = match (found, kind) {
-                (Err(error), JobKind::Short) if error.is_postponed() => Served::Job(reading, JobKind::Medium),
-                (Err(error), JobKind::Medium) if error.is_postponed() => Served::Job(reading, JobKind::Long),
+                (Err(error), JobKind::Short) if error.is_would_block() => {
+                    Served::Job(reading, JobKind::Medium)
+                }
+                (Err(error), JobKind::Medium) if error.is_would_block() => {
+                    Served::Job(reading, JobKind::Long)
+                }
                 (Err(error), _) => parts.host.fail_read(error)?,
                 (Ok(found), _) => {
                     parts.conclude(times, reader.leader(parts), reader.bytes_max(), &reading, found)

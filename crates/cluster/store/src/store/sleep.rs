@@ -184,8 +184,8 @@ impl Store {
 
     /// Cuts the logs of a few sleepers, and repeats their reports to the stores that do not hold them.
     fn look_after_sleepers(&mut self) {
-        let (ticks, steps) = (self.host.ticks(), self.shards.patrol_steps());
-        for at in Vec::from_iter(self.shards.patrol(ticks).map(Replica::at)) {
+        let (ticks, steps) = (self.host.ticks(), self.shards.visit_steps());
+        for at in Vec::from_iter(self.shards.visit_hibernating(ticks).map(Replica::at)) {
             self.shards[at].count_idle(&self.host, steps);
             self.collect_log(at);
             self.shards.repeat_report(&mut self.host, at, steps);

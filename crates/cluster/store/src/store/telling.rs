@@ -56,7 +56,7 @@ impl Telling {
             self.times_due = host.ticks() + TIME_TICKS;
         }
         let mut changes = Vec::new();
-        for replica in shards.awake().chain(shards.patrol(host.ticks())) {
+        for replica in shards.awake().chain(shards.visit_hibernating(host.ticks())) {
             let tells_times = tells_times || replica.is_asleep();
             let of = replica.descriptor();
             let (leader, outage, time_ms) = (replica.leader_store(), replica.outage(), replica.session_ms());

@@ -251,7 +251,8 @@ impl Store {
         }
         if leader.is_some() {
             let shard = self.shards[at].descriptor().shard;
-            self.requests.retry_parked(&mut self.host, &self.shards, shard);
+            self.requests
+                .leader_became_known(&mut self.host, &self.shards, shard);
         }
     }
 

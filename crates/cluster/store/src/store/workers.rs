@@ -3,7 +3,7 @@
 use super::Store;
 use crate::error::StoreError;
 use crate::host::pending_actions::Instruction;
-use crate::membership::split::take_birth;
+use crate::membership::split::start_new_replica;
 use crate::time::Times;
 use crate::workers::division::{FIRST_WORKER, Worker};
 use crate::workers::neighbors::Change;
@@ -22,7 +22,7 @@ impl Store {
     /// K4: it posts them before it sends or replies anything. And before it gives a worker the request of a client, it
     /// gives it all that was posted for it when the request arrived.
     pub fn mail(&mut self) -> &mut Vec<(usize, WorkerMessage)> {
-        if self.host.worker().has_company() {
+        if self.host.worker().has_other_workers() {
             let host = &mut self.host;
             let condition = Condition {
                 version: host.version.in_force(),
@@ -87,7 +87,7 @@ impl Store {
                 .instruct(Instruction::Recover(recovery, apart)),
             Note::FollowerRead(read) => self.follower_reads.add(*read),
             Note::FollowerAnswer(id, outcome) => self.requests.follower_answered(host, id, outcome),
-            Note::Birth(birth) => take_birth(host, &mut self.shards, *birth)?,
+            Note::NewReplica(new_replica) => start_new_replica(host, &mut self.shards, *new_replica)?,
             Note::Users(lease) => self.update_users(|store| {
                 store.users.follow(*lease);
                 store.users.vouch(&mut store.host, times.mono_us);
@@ -112,7 +112,8 @@ impl Store {
         }
         for shard in rerouted {
             if self.shards.leader_of(shard).is_some() || self.shards.neighbor(shard).is_none() {
-                self.requests.retry_parked(&mut self.host, &self.shards, shard);
+                self.requests
+                    .leader_became_known(&mut self.host, &self.shards, shard);
             }
         }
     }

@@ -62,7 +62,7 @@ impl Worker {
 
     /// Whether the store has more than one worker.
     #[must_use]
-    pub fn has_company(self) -> bool {
+    pub fn has_other_workers(self) -> bool {
         self.count > 1
     }
 

@@ -65,7 +65,7 @@ pub(crate) enum Note {
     FollowerRead(Box<FollowerRead>),
     /// The outcome of the follower read with this id; `None` if the leader has to serve it.
     FollowerAnswer(u64, Option<Outcome>),
-    Birth(Box<Birth>),
+    NewReplica(Box<NewReplica>),
     Users(Box<UserLease>),
     /// For the first worker: the controller has answered a change of the users.
     UsersRecorded {
@@ -124,7 +124,7 @@ pub(crate) struct ShardSummary {
 
 /// A new replica whose initial state is in the engine, and that its worker has yet to start.
 #[derive(Clone, Debug)]
-pub(crate) struct Birth {
+pub(crate) struct NewReplica {
     pub(crate) descriptor: Descriptor,
     pub(crate) applied: Applied,
     pub(crate) sessions: SessionTotals,

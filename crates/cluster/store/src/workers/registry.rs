@@ -21,7 +21,7 @@ struct Listed {
     /// The span of a fully received snapshot that the replica is about to install.
     claimed: Span,
     /// Whether a split has written the replica's initial state, and its worker has not started it yet.
-    is_being_born: bool,
+    is_awaiting_start: bool,
 }
 
 #[derive(Debug, Default)]
@@ -51,7 +51,7 @@ impl Registry {
             replica: of.replica,
             span: of.span.clone(),
             claimed: Span::NONE,
-            is_being_born: false,
+            is_awaiting_start: false,
         };
         self.listed.insert(of.shard, listed);
     }
@@ -70,14 +70,16 @@ impl Registry {
     }
 
     /// Sets whether a replica is waiting for its worker to learn of the split that created it.
-    pub(crate) fn set_being_born(&mut self, shard: ShardId, is_being_born: bool) {
+    pub(crate) fn set_awaiting_start(&mut self, shard: ShardId, is_awaiting_start: bool) {
         self.listed
             .entry(shard)
-            .and_modify(|listed| listed.is_being_born = is_being_born);
+            .and_modify(|listed| listed.is_awaiting_start = is_awaiting_start);
     }
 
-    pub(crate) fn is_being_born(&self, shard: ShardId) -> bool {
-        self.listed.get(&shard).is_some_and(|listed| listed.is_being_born)
+    pub(crate) fn is_awaiting_start(&self, shard: ShardId) -> bool {
+        self.listed
+            .get(&shard)
+            .is_some_and(|listed| listed.is_awaiting_start)
     }
 
     /// Whether `span` overlaps neither the span of any replica, nor a span claimed by a shard other than `shard`.
@@ -127,7 +129,7 @@ impl Registry {
     }
 
     /// The last term in this replica's log, if it is an orphan.
-    pub(crate) fn orphans_term(&self, shard: ShardId, replica: ReplicaId) -> Option<Term> {
+    pub(crate) fn orphan_term(&self, shard: ShardId, replica: ReplicaId) -> Option<Term> {
         let (orphan, term) = *self.orphans.get(&shard)?;
         (orphan == replica).then_some(term)
     }

@@ -33,7 +33,7 @@ fn put_old(scene: &mut Scene, line: &str) {
     let changes =
         Vec::from_iter(rows.map(|(row, value)| (Bytes::from([&row[..1], &row[5..]].concat()), value)));
     let (_, value) = changes.iter().rfind(|(name, _)| *name == row("a")).unwrap();
-    assert!(kv::forms::is_old(
+    assert!(kv::encodings::is_old(
         &kv::Stored::decode(value.as_ref().unwrap()).unwrap()
     ));
     let ran = Ran {

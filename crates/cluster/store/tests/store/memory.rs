@@ -64,7 +64,8 @@ fn long_answers_beyond_the_room_of_a_turn_are_dropped_or_fetched_again() {
         let replies = || cluster.nodes[node].replies.iter();
         let whole = replies()
             .filter(|reply| matches!(reply, ClientOutcome::Done(answer) if answer.bytes() > 100_000));
-        let dropped = replies().filter(|reply| **reply == ClientOutcome::Unknown(UnknownReason::NoRoom));
+        let dropped =
+            replies().filter(|reply| **reply == ClientOutcome::Unknown(UnknownReason::ReplyDropped));
         assert_eq!((whole.count(), dropped.count()), expected);
     }
 }

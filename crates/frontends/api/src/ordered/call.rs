@@ -6,7 +6,7 @@ use quorate_proto::{ControlCommand, ControlQuery, ForwardBody, KeySpace, Op, Que
 use quorate_store::rsm::CONTROLLER;
 use quorate_store::{ReadFrom, Target};
 
-use super::rights::{judge_read, judge_write, may, may_change_safe_point, may_look_up};
+use super::rights::{authorize_read, authorize_write, may, may_change_safe_point, may_look_up};
 use crate::gate::Forbidden;
 use crate::outcome::{Failed, Fault};
 
@@ -39,10 +39,10 @@ pub enum Call {
 }
 
 impl Call {
-    pub(crate) fn judge(&self, user: &User) -> Result<(), Forbidden> {
+    pub(crate) fn authorize(&self, user: &User) -> Result<(), Forbidden> {
         match self {
-            Self::Read { read, .. } => judge_read(user, read),
-            Self::Write(write) => judge_write(user, write),
+            Self::Read { read, .. } => authorize_read(user, read),
+            Self::Write(write) => authorize_write(user, write),
             Self::Locate(_) | Self::Timestamps(_) | Self::Stores | Self::SafePoint => may_look_up(user),
             Self::AllocateId => may(user, "set", [], None),
             Self::ChangeSafePoint(_) => may_change_safe_point(user),

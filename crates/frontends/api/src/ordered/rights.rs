@@ -8,15 +8,15 @@ use quorate_proto::{ForwardBody, Op, Query};
 
 use crate::gate::{self, Forbidden};
 
-/// Checks a request with [`judge_read`] or [`judge_write`]. Any other read is treated as a request for timestamps, and
+/// Checks a request with [`authorize_read`] or [`authorize_write`]. Any other read is treated as a request for timestamps, and
 /// any other write as a change of the safe point.
 ///
 /// # Errors
 /// What the user's rules forbid.
-pub fn judge(user: &User, body: &ForwardBody) -> Result<(), Forbidden> {
+pub fn authorize(user: &User, body: &ForwardBody) -> Result<(), Forbidden> {
     match body {
-        ForwardBody::Read(Query::Ordered(read)) => judge_read(user, read),
-        ForwardBody::Write(Op::Ordered(write)) => judge_write(user, write),
+        ForwardBody::Read(Query::Ordered(read)) => authorize_read(user, read),
+        ForwardBody::Write(Op::Ordered(write)) => authorize_write(user, write),
         ForwardBody::Read(_) => may_look_up(user),
         _ => may_change_safe_point(user),
     }
@@ -26,7 +26,7 @@ pub fn judge(user: &User, body: &ForwardBody) -> Result<(), Forbidden> {
 ///
 /// # Errors
 /// What its rules forbid.
-pub fn judge_read(user: &User, read: &OrderedRead) -> Result<(), Forbidden> {
+pub fn authorize_read(user: &User, read: &OrderedRead) -> Result<(), Forbidden> {
     may(user, "get", read.keys(), read.range())
 }
 
@@ -35,7 +35,7 @@ pub fn judge_read(user: &User, read: &OrderedRead) -> Result<(), Forbidden> {
 ///
 /// # Errors
 /// What its rules forbid.
-pub fn judge_write(user: &User, write: &OrderedWrite) -> Result<(), Forbidden> {
+pub fn authorize_write(user: &User, write: &OrderedWrite) -> Result<(), Forbidden> {
     use OrderedWrite as Write;
     let on_key = |is_delete, key: &Bytes| may(user, if is_delete { "del" } else { "set" }, [key], None);
     let on_all = |command| may(user, command, write.keys(), write.range());
@@ -90,7 +90,7 @@ pub(super) fn may<'a>(
         keys,
         ..Request::default()
     };
-    gate::judge(user, &request)?;
+    gate::authorize(user, &request)?;
     match range {
         Some(range) if !user.may_use_range(&request, &range.start, &range.end, rights) => Err(Forbidden {
             denial: Denial::Key(0),

@@ -51,7 +51,8 @@ pub(crate) fn check(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
         }
         // A command that does not parse into a request is HELP, or will be refused for its syntax.
         _ if ordered::is_ordered(spec) => {
-            let checked = ordered::body(args).map_or(Ok(()), |body| quorate_api::ordered::judge(user, &body));
+            let checked =
+                ordered::body(args).map_or(Ok(()), |body| quorate_api::ordered::authorize(user, &body));
             return checked.map_err(|forbidden| Refused::Denied(forbidden.denial, forbidden.object));
         }
         // Its key specification names channels, not keys.
@@ -133,7 +134,7 @@ pub(crate) fn may_subscribe(user: &User, topic: &Topic) -> bool {
         names: vec![&topic.name],
         are_patterns: topic.kind == TopicKind::Pattern,
     };
-    user.judge(&Request {
+    user.authorize(&Request {
         command,
         first_argument: &topic.name,
         keys: Vec::new(),
@@ -143,7 +144,8 @@ pub(crate) fn may_subscribe(user: &User, topic: &Topic) -> bool {
 }
 
 fn check_request(user: &User, request: &Request<'_>) -> Result<(), Refused> {
-    quorate_api::judge(user, request).map_err(|forbidden| Refused::Denied(forbidden.denial, forbidden.object))
+    quorate_api::authorize(user, request)
+        .map_err(|forbidden| Refused::Denied(forbidden.denial, forbidden.object))
 }
 
 fn rights(spec: &CommandSpec, flags: &str, args: &Args) -> Rights {

@@ -179,7 +179,10 @@ mod tests {
 
     #[test]
     fn the_page_lists_every_command() {
-        let page = include_str!("../../../../../docs/commands.md");
+        let page = concat!(
+            include_str!("../../../../../docs/commands.md"),
+            include_str!("../../../../../docs/reference/differences.md")
+        );
         let mut groups = std::collections::BTreeMap::<_, Vec<_>>::new();
         for spec in all() {
             groups

@@ -42,7 +42,7 @@ pub(crate) struct LoginState {
 
 impl ClientSession {
     /// Logs a new connection in as the default user, if that needs no password.
-    pub fn greet(&mut self, access: &Access) {
+    pub fn log_in_by_default(&mut self, access: &Access) {
         if self.login_state.login.is_none() && access.standing == Standing::Current && !self.ended() {
             self.login_state.login = Login::without_password(&access.users);
         }

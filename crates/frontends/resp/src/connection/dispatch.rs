@@ -30,7 +30,7 @@ impl ClientSession {
         let enough = ctx.requests.len() + REQUESTS_PER_CALL;
         for commands in 0.. {
             let must_log_in = !self.is_logged_in() && {
-                self.greet(&ctx.node.access);
+                self.log_in_by_default(&ctx.node.access);
                 !ctx.node.access.users.default_user().is_open()
             };
             self.input.restrict(must_log_in);

@@ -16,7 +16,6 @@ mod write;
 
 pub use inline::split_line;
 pub use parse::UNAUTHENTICATED_BYTES_MAX;
-pub use parse::UNAUTHENTICATED_BYTES_MAX as STRANGER_BYTES_MAX;
 pub(crate) use parse::parse_i64;
 pub use parse::{Args, Limits, Parser, ProtocolError};
 pub use value::RespValue;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_client::resp::{Reply, decode};
-use quorate_resp::client::NodeView;
+use quorate_resp::NodeView;
 use quorate_storage::StoreId;
 
 use super::{SHARDS, harness};

@@ -1,7 +1,7 @@
 //! Commands about the node, the cluster and the connection.
 
 use quorate_proto::ForwardBody;
-use quorate_resp::client::ClientSession;
+use quorate_resp::ClientSession;
 use quorate_resp::wire::RespValue;
 use quorate_storage::ShardId;
 use quorate_store::{ClientOutcome, ClientRequest, Refusal, RouteMode};

@@ -9,7 +9,7 @@ mod transactions;
 mod walks;
 
 use quorate_proto::{Answer, ForwardBody};
-use quorate_resp::client::ClientSession;
+use quorate_resp::ClientSession;
 use quorate_store::{ClientOutcome, ClientRequest, RequestId};
 
 use crate::client_support::{FakeStore, Harness, Random, view};

@@ -12,11 +12,11 @@ use quorate_acl::{Digest, SlowHash};
 use quorate_proto::{Answer, ForwardBody, Op, OptimisticAnswer, Query, ReadVersion, Work};
 use quorate_raft::{Index, Term};
 use quorate_request::Span;
-use quorate_resp::client::{
+use quorate_resp::system::{CpuTimes, System};
+use quorate_resp::{
     ClientContext, ClientLimits, ClientSession, NodeCommand, NodeStats, NodeView, Numbering, PendingAction,
     StoreInfo, TrackingPendingAction,
 };
-use quorate_resp::system::{CpuTimes, System};
 use quorate_storage::engine::{Engine, ModelDisk, ModelEngine, View, WriteBatch};
 use quorate_storage::{ClusterId, ShardId, StoreId};
 use quorate_store::kv::watches::{self, Origin, Watches};
@@ -182,7 +182,7 @@ pub fn view(starts: &[u16]) -> NodeView {
         key_events: Default::default(),
         is_atomic: false,
         scripts: Default::default(),
-        sentinel: quorate_resp::client::Sentinel::new("mymaster").into(),
+        sentinel: quorate_resp::Sentinel::new("mymaster").into(),
         diagnosis: Default::default(),
         secret: 1,
         access: Default::default(),
@@ -288,7 +288,7 @@ impl Harness {
             PendingAction::Clients { id, query, .. } => self.with(|session, context| {
                 let line = session.answer(&query, context);
                 session.complete_pending_action(id, |writer| {
-                    quorate_resp::client::reply_about_clients(&query, &line.unwrap_or_default(), writer)
+                    quorate_resp::reply_about_clients(&query, &line.unwrap_or_default(), writer)
                 });
                 session.process(context);
             }),
@@ -297,7 +297,7 @@ impl Harness {
             }
             PendingAction::Audience { id, args } => {
                 self.session.complete_pending_action(id, |writer| {
-                    quorate_resp::client::describe_audience(&Default::default(), &args, writer)
+                    quorate_resp::describe_audience(&Default::default(), &args, writer)
                 });
                 self.with(ClientSession::process);
             }

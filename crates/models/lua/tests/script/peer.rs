@@ -1,12 +1,12 @@
 //! A real Redis on a private socket, as the reference. It runs each script, and also executes the commands that our run
 //! of the script calls.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{BufReader, Write as _};
 use std::os::unix::net::UnixStream;
 
 use bytes::Bytes;
 use quorate_proto::{Reply, ReplyWriter, Resp, Token};
-use quorate_testing::RedisServer;
+use quorate_testing::{RedisServer, resp};
 
 use crate::Bench;
 
@@ -14,50 +14,36 @@ struct Connection(BufReader<UnixStream>);
 
 impl Connection {
     fn run(&mut self, words: &[impl AsRef<[u8]>]) -> Reply {
-        let mut request = ReplyWriter::default();
-        request.array(words.len());
-        words.iter().for_each(|word| request.bulk(word.as_ref()));
-        let mut wire = Vec::new();
-        request.finish().write(Resp::Two, &mut wire);
-        self.0.get_mut().write_all(&wire).unwrap();
+        let request = resp::encode(&Vec::from_iter(words.iter().map(AsRef::as_ref)));
+        self.0.get_mut().write_all(&request).unwrap();
         let mut reply = ReplyWriter::default();
-        let mut open = 1;
-        while open > 0 {
-            let token = self.token();
-            open += match token {
-                Token::Array(count) | Token::Set(count) => count,
-                Token::Map(count) => 2 * count,
-                _ => 0,
-            };
-            open -= 1;
-            reply.token(&token);
-        }
+        write_tokens(&resp::Reply::read(&mut self.0), &mut reply);
         reply.finish()
     }
+}
 
-    fn token(&mut self) -> Token {
-        let mut line = Vec::new();
-        self.0.read_until(b'\n', &mut line).unwrap();
-        assert!(!line.is_empty(), "Redis has ended");
-        let text = Bytes::copy_from_slice(&line[1..line.len() - 2]);
-        let number = || String::from_utf8_lossy(&text).parse::<i64>().unwrap();
-        match line[0] {
-            b'+' => Token::Status(text),
-            b'-' => Token::Error(text),
-            b',' => Token::Number(text),
-            b':' => Token::Int(number()),
-            b'*' => Token::Array(number() as u32),
-            b'~' => Token::Set(number() as u32),
-            b'%' => Token::Map(number() as u32),
-            b'$' if number() >= 0 => {
-                let mut bytes = vec![0; number() as usize + 2];
-                self.0.read_exact(&mut bytes).unwrap();
-                Token::Bulk(Bytes::from(bytes).slice(..number() as usize))
-            }
-            b'$' | b'_' => Token::Nil,
-            kind => panic!("a reply of kind {}", char::from(kind)),
-        }
+/// Converts a reply of Redis to the tokens that a script gets from a command.
+fn write_tokens(reply: &resp::Reply, out: &mut ReplyWriter) {
+    if let resp::Reply::Aggregate(_, elements) = reply {
+        let count = elements.len() as u32;
+        out.token(&match reply.kind() {
+            b'~' => Token::Set(count),
+            b'%' => Token::Map(count / 2),
+            _ => Token::Array(count),
+        });
+        return elements.iter().for_each(|element| write_tokens(element, out));
     }
+    out.token(
+        &match (reply.kind(), reply.content().map(Bytes::copy_from_slice)) {
+            (_, None) => Token::Nil,
+            (b'+', Some(text)) => Token::Status(text),
+            (b'-', Some(text)) => Token::Error(text),
+            (b',', Some(text)) => Token::Number(text),
+            (b':', Some(text)) => Token::Int(String::from_utf8_lossy(&text).parse().unwrap()),
+            (b'$', Some(bytes)) => Token::Bulk(bytes),
+            _ => panic!("an unexpected kind of reply: {reply:?}"),
+        },
+    );
 }
 
 pub(crate) struct Pair {

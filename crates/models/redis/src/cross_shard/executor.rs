@@ -59,7 +59,7 @@ pub struct Signals {
 /// The state of a batch between passes: the fetched rows, and the results of the transactions that have run
 /// without a miss.
 #[derive(Debug, Default)]
-pub struct Draft {
+pub struct BatchExecutor {
     /// The rows that the transactions run on.
     pub fetched: Fetched,
     /// If set, the next transaction fails with this error instead of running.
@@ -107,7 +107,7 @@ struct Attempt {
     counts: KeyCounts,
 }
 
-impl Draft {
+impl BatchExecutor {
     /// Chooses the batch's time in each shard. Must be called before a pass. Returns one slot of each shard
     /// whose last answer was too slow to tell what its clock shows. Send those another LockSlots, and call
     /// this again.

@@ -127,7 +127,7 @@ impl Transaction {
             (Publication::KeyEvent { database: 0, key, .. }, _)
             | (Publication::Read { key, .. }, Work::Run { database: 0, .. }) => slot_of(key),
             (Publication::KeyEvent { .. } | Publication::Read { .. }, _) => DATABASES_SLOT,
-            (Publication::Message { .. } | Publication::Overdue(_), work) => home_slot(work),
+            (Publication::Message { .. } | Publication::Overdue(_), work) => answer_slot(work),
         }
     }
 
@@ -263,7 +263,7 @@ impl Transaction {
             });
         }
         let mut generations = Generations::new(FETCHED)
-            .with_new_forms(setting.cluster_version >= quorate_proto::Feature::LargeKeys.since());
+            .with_new_encodings(setting.cluster_version >= quorate_proto::Feature::LargeKeys.since());
         let mut keys = Keys::for_write(txn, FETCHED, setting.time, &mut generations, 0);
         keys.key_events = setting.key_events;
         keys.clock = Some(&view.clock);
@@ -358,7 +358,7 @@ fn identities(work: &Work) -> Vec<(u16, u64)> {
                 (0, run) => Op::Run(Box::new(run)),
                 (database, run) => Op::RunIn(Box::new(RunIn { database, run })),
             };
-            vec![(home_slot(work), fingerprint(&op))]
+            vec![(answer_slot(work), fingerprint(&op))]
         }
         Work::Each(pairs) => Vec::from_iter(
             pairs
@@ -372,7 +372,7 @@ fn identities(work: &Work) -> Vec<(u16, u64)> {
 
 /// The slot whose shard stores the transaction's answer for its session.
 #[must_use]
-pub fn home_slot(work: &Work) -> u16 {
+pub fn answer_slot(work: &Work) -> u16 {
     match work {
         Work::Run { database: 1.., .. } => DATABASES_SLOT,
         Work::Settle { slot, .. } => *slot,

@@ -1,7 +1,7 @@
 //! Online conversion of large keys to the encodings of [`LargeKeys`](quorate_proto::Feature::LargeKeys):
 //! chunked strings, trees for sorted sets, incremental rehash, and stream indexes (docs/adr/0026).
 //!
-//! A shard creates the new encodings from its first [`Op::Walked`](quorate_proto::Op::Walked) on. Its leader
+//! A shard creates the new encodings from its first [`Op::ConversionProgress`](quorate_proto::Op::ConversionProgress) on. Its leader
 //! then walks over all keys with [`search`], and proposes a conversion step for each old one. Commands handle
 //! both encodings at any time, because a cross-shard transaction can write either.
 

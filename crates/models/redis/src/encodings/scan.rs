@@ -27,7 +27,7 @@ const STEPS_OF_LARGE: usize = 4;
 /// Fails if the storage engine fails or holds corrupt data.
 pub fn search(view: &dyn View, spaces: Spaces) -> Result<Vec<Op>, EngineError> {
     let Some(Walk { pass, next, .. }) = Walk::load(view, spaces.sessions)? else {
-        return Ok(vec![Op::Walked { pass: 0, next: None }]);
+        return Ok(vec![Op::ConversionProgress { pass: 0, next: None }]);
     };
     let Some(from) = next else {
         return Ok(Vec::new());
@@ -58,7 +58,7 @@ pub fn search(view: &dyn View, spaces: Spaces) -> Result<Vec<Op>, EngineError> {
             next.get_or_insert_with(|| without_space(&row));
         }
     }
-    ops.push(Op::Walked { pass, next });
+    ops.push(Op::ConversionProgress { pass, next });
     Ok(ops)
 }
 

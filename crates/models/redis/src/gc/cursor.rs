@@ -19,7 +19,7 @@ const DOUBLINGS_MAX: u32 = 3;
 
 /// How far a range has been read. It exists only in the leader's memory, and is not replicated.
 #[derive(Debug, Default)]
-pub struct Frontier {
+pub struct SweepCursor {
     range: (Vec<u8>, Vec<u8>),
     /// The start of the part that has not been read.
     unread: Vec<u8>,
@@ -29,7 +29,7 @@ pub struct Frontier {
     doublings: u32,
 }
 
-impl Frontier {
+impl SweepCursor {
     /// Whether a change inserts a row of a kind that is searched with a cursor, and so must be passed to
     /// [`Self::note`].
     #[must_use]

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use quorate_proto::Op;
 use quorate_storage::engine::{EngineError, Pair, View};
 
-use super::cursor::Frontier;
+use super::cursor::SweepCursor;
 use super::elements::remove_marked;
 use crate::collections::{FIELDS_SWEPT, ROWS_SWEPT};
 use crate::key_stats::Index;
@@ -25,8 +25,8 @@ pub fn database_sweep(
     view: &dyn View,
     space: Space,
     until_ms: u64,
-    deadlines: &mut Frontier,
-    marks: &mut Frontier,
+    deadlines: &mut SweepCursor,
+    marks: &mut SweepCursor,
 ) -> Result<Option<Op>, EngineError> {
     let (_, end) = unsharded::due_range(space, until_ms);
     let earliest = deadlines
@@ -50,7 +50,7 @@ pub fn database_sweep(
 /// The earliest deadline in databases 1 to 15 that [`database_sweep`] has found, or `u64::MAX` if there is
 /// none. `None` if another search is needed.
 #[must_use]
-pub fn first_database_deadline(deadlines: &Frontier) -> Option<u64> {
+pub fn first_database_deadline(deadlines: &SweepCursor) -> Option<u64> {
     match deadlines.first_known() {
         Some(entry) => Some(unsharded::split_expiry(entry)?.0),
         None => deadlines.is_exhausted().then_some(u64::MAX),

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_proto::Op;
 use quorate_storage::engine::{EngineError, Pair, View};
 
-use super::cursor::Frontier;
+use super::cursor::SweepCursor;
 use crate::collections::ROWS_SWEPT;
 use crate::layout::{
     GARBAGE, Space, Spaces, element_key, garbage_key, malformed, own_range, split_garbage_key,
@@ -23,7 +23,11 @@ const BYTES_SWEPT: usize = 4 << 20;
 /// # Errors
 ///
 /// Fails if the storage engine fails or holds corrupt data.
-pub fn element_sweeps(view: &dyn View, spaces: Spaces, marks: &mut Frontier) -> Result<Vec<Op>, EngineError> {
+pub fn element_sweeps(
+    view: &dyn View,
+    spaces: Spaces,
+    marks: &mut SweepCursor,
+) -> Result<Vec<Op>, EngineError> {
     let sweep_of = |(mark, _): Pair| {
         let (slot, generation) = split_garbage_key(&mark).ok_or_else(|| malformed("buried collection"))?;
         Ok(Op::SweepElements { slot, generation })

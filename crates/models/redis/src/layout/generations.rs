@@ -34,7 +34,7 @@ impl Generations {
     /// Sets whether new [encodings](crate::encodings) may be created, for callers that have no shard to read
     /// this from.
     #[must_use]
-    pub fn with_new_forms(self, has_them: bool) -> Self {
+    pub fn with_new_encodings(self, has_them: bool) -> Self {
         let stage = Some(if has_them { Stage::Converting } else { Stage::Old });
         Self { stage, ..self }
     }
@@ -147,7 +147,7 @@ fn save(txn: &mut Txn<'_>, space: Space, last: u64) {
 }
 
 impl Walk {
-    /// Applies [`Op::Walked`](quorate_proto::Op::Walked).
+    /// Applies [`Op::ConversionProgress`](quorate_proto::Op::ConversionProgress).
     pub(crate) fn advance(
         txn: &mut Txn<'_>,
         generations: &mut Generations,

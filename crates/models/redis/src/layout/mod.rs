@@ -174,7 +174,7 @@ pub fn element_range(space: Space) -> (Vec<u8>, Vec<u8>) {
 
 /// `[start, end)` of the garbage markers of deleted collections.
 #[must_use]
-pub fn buried_range(space: Space) -> (Vec<u8>, Vec<u8>) {
+pub fn garbage_range(space: Space) -> (Vec<u8>, Vec<u8>) {
     range_of(GARBAGE, space)
 }
 

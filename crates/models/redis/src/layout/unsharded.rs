@@ -86,7 +86,7 @@ pub mod ranges {
         table TABLE "The generations of the databases.",
         keys KEY "Their keys.",
         elements ELEMENT "Elements of their large collections.",
-        buried GARBAGE "Their garbage markers.",
+        garbage GARBAGE "Their garbage markers.",
         counts COUNT "The counts of their keys.",
         expiry EXPIRY "Their expiry index."
     }

@@ -61,7 +61,7 @@ pub fn resolve(mut op: Op, now_ms: u64) -> Op {
         | Op::SweepElements { .. }
         | Op::RunIn(_)
         | Op::FlushDatabases
-        | Op::Walked { .. }
+        | Op::ConversionProgress { .. }
         | Op::Convert { .. }
         | Op::SweepDatabases { .. }
         | Op::Load { .. }

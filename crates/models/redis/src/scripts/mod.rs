@@ -364,7 +364,7 @@ fn step<T>(
     if place.slot.is_none() {
         // Replicas store the coordinator's rows as they are, so it need not follow the shards' own stage of
         // conversion.
-        generations = generations.with_new_forms(setting.cluster_version >= Feature::LargeKeys.since());
+        generations = generations.with_new_encodings(setting.cluster_version >= Feature::LargeKeys.since());
     }
     let mut keys = Keys::for_write(
         &mut scratch,

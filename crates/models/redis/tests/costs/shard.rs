@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_model_common::Budgeted;
 use quorate_model_redis::commands::FINGERPRINT;
 use quorate_model_redis::{
-    Frontier, Generations, Read, ReadTime, Space, Txn, apply, database_sweep, element_sweeps, forms,
+    Generations, Read, ReadTime, Space, SweepCursor, Txn, apply, database_sweep, element_sweeps, encodings,
     key_stats, part, query,
 };
 use quorate_proto::{Answer, Op, Query, Run, RunIn, Token};
@@ -22,7 +22,7 @@ pub(crate) struct Shard {
     pub(crate) now_ms: u64,
     pub(super) rows: Rows,
     generations: Generations,
-    frontiers: [Frontier; 3],
+    frontiers: [SweepCursor; 3],
     seed: u64,
     counts_keys: bool,
     /// Set by [`Shard::try_out`].
@@ -41,7 +41,7 @@ impl Shard {
     /// A shard that writes large keys in the new encodings.
     pub(crate) fn in_database(database: u8) -> Self {
         Self {
-            generations: Generations::new(SPACE).with_new_forms(true),
+            generations: Generations::new(SPACE).with_new_encodings(true),
             ..Self::of_old_forms(database)
         }
     }
@@ -72,7 +72,7 @@ impl Shard {
 
     /// Converts and counts all keys, as a leader does after an upgrade.
     pub(crate) fn upgrade(&mut self) {
-        while let ops @ [_, ..] = &forms::search(&self.rows, SPACE.into()).unwrap()[..] {
+        while let ops @ [_, ..] = &encodings::search(&self.rows, SPACE.into()).unwrap()[..] {
             ops.iter().for_each(|op| drop(self.apply(op)));
         }
         while !self.counts_keys {
@@ -88,7 +88,7 @@ impl Shard {
     /// Allows the new forms, and takes one step of a key's conversion.
     pub(crate) fn convert_once(&mut self, key: &'static str) {
         let (database, key) = (self.database, key.into());
-        self.apply(&Op::Walked { pass: 0, next: None });
+        self.apply(&Op::ConversionProgress { pass: 0, next: None });
         self.apply(&Op::Convert { database, key });
     }
 
@@ -104,7 +104,7 @@ impl Shard {
         let (op, view) = (self.op_of(run), Budgeted::new(&self.rows, rows));
         let mut generations = self.copy().generations;
         let applied = apply(&mut Txn::new(&view), SPACE, self.now_ms, &mut generations, &op);
-        applied.is_err_and(|error| error.is_postponed())
+        applied.is_err_and(|error| error.is_would_block())
     }
 
     /// What WATCH compares.
@@ -216,7 +216,7 @@ impl Shard {
         for rows in (0..12).chain([16, 23, 40]) {
             let view = Budgeted::new(&self.rows, rows);
             match work(&view) {
-                Err(error) => assert!(error.is_postponed(), "{what:?} within {rows} rows: {error}"),
+                Err(error) => assert!(error.is_would_block(), "{what:?} within {rows} rows: {error}"),
                 Ok(_) if !view.is_spent() => break,
                 // It may have read ahead.
                 Ok(result) => assert!(result == work(&self.rows).unwrap(), "{what:?} within {rows} rows"),

@@ -4,8 +4,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_model_redis::batches::Fetcher;
-use quorate_model_redis::cross_shard::{ClockReading, Draft, LocalTime, Need, Signals, Transaction};
+use quorate_model_redis::cross_shard::participant::Fetcher;
+use quorate_model_redis::cross_shard::{BatchExecutor, ClockReading, LocalTime, Need, Signals, Transaction};
 use quorate_model_redis::scripts::{self, Runner, ScriptCall, Setting, Shard};
 use quorate_model_redis::{EntryTime, KeyEvents, Space, Spaces, Txn, key_stats};
 use quorate_proto::{
@@ -166,7 +166,7 @@ impl Part {
         )
     }
 
-    fn fetch(&self, needs: &[Need], draft: &mut Draft, wall_ms: u64) {
+    fn fetch(&self, needs: &[Need], draft: &mut BatchExecutor, wall_ms: u64) {
         let (at, batch, lock_token) = self.names();
         let mut hold = LockSlots::new(at, batch, None);
         for need in needs.iter().filter(|need| self.slots.contains(&need.slot())) {
@@ -200,7 +200,7 @@ impl Part {
         }
     }
 
-    fn commit(&mut self, draft: &Draft) {
+    fn commit(&mut self, draft: &BatchExecutor) {
         let Some(Prepare {
             flushes,
             changes,
@@ -268,8 +268,8 @@ impl Shards {
         replies
     }
 
-    fn draft(&mut self, transactions: &[Arc<Transaction>]) -> Draft {
-        let mut draft = Draft::default();
+    fn draft(&mut self, transactions: &[Arc<Transaction>]) -> BatchExecutor {
+        let mut draft = BatchExecutor::default();
         loop {
             self.passes += 1;
             let left = &transactions[draft.count()..];

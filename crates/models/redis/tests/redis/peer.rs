@@ -7,7 +7,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use quorate_model_redis::{
-    EntryTime, Frontier, Generations, KeyEvents, Keys, ReadTime, Space, Txn, apply, commands, database_sweep,
+    EntryTime, Generations, KeyEvents, Keys, ReadTime, Space, SweepCursor, Txn, apply, commands,
+    database_sweep,
 };
 use quorate_proto::{Publication, ReplyWriter, Resp};
 use quorate_storage::engine::{EngineError, Pairs, View};
@@ -75,7 +76,7 @@ impl Ours {
     /// What a client would be sent.
     pub(crate) fn run(&mut self, args: &[Bytes], version: Resp) -> Vec<u8> {
         self.commands += 1;
-        self.generations = self.generations.clone().with_new_forms(!self.has_old_forms);
+        self.generations = self.generations.clone().with_new_encodings(!self.has_old_forms);
         if args[0].eq_ignore_ascii_case(b"flushall") {
             self.rows = Rows::default();
             return b"+OK\r\n".to_vec();
@@ -134,7 +135,7 @@ impl Ours {
             wall_ms: Some(now_ms),
         };
         let mut txn = Txn::new(&self.rows);
-        let (deadlines, marks) = (&mut Frontier::default(), &mut Frontier::default());
+        let (deadlines, marks) = (&mut SweepCursor::default(), &mut SweepCursor::default());
         let Some(op) = database_sweep(&self.rows, Space::default(), now_ms, deadlines, marks).unwrap() else {
             return false;
         };

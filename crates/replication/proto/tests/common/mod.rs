@@ -497,7 +497,7 @@ impl Gen {
             target: self.replica(),
             id: self.u64(),
             state: match self.below(3) {
-                0 => SnapshotState::Feeding,
+                0 => SnapshotState::Sending,
                 1 => SnapshotState::Delivered,
                 _ => SnapshotState::Refused,
             },

@@ -24,7 +24,7 @@ impl Gen {
             kept: if g.bool() {
                 Kept::Here(g.answer_row())
             } else {
-                Kept::Apart {
+                Kept::OwnRow {
                     bytes: 1 + g.below(1 << 20) as u32,
                 }
             },

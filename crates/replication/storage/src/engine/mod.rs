@@ -63,7 +63,7 @@ impl WriteBatch {
 }
 
 /// An engine failure. The store stops on any such error, unless it only says that a read was
-/// [postponed](Self::postponed).
+/// [postponed](Self::would_block).
 #[derive(Debug, thiserror::Error)]
 #[error("state engine: {action}: {reason}")]
 pub struct EngineError {
@@ -74,21 +74,21 @@ pub struct EngineError {
 }
 
 impl EngineError {
-    const POSTPONED: &str = "a read that would hold the reactor";
+    const WOULD_BLOCK: &str = "a read that would hold the reactor";
 
     /// The error that a non-blocking view returns instead of waiting for the disk or working for long, like
     /// `EWOULDBLOCK`. Nothing has failed: the creator of the view rolls the work back and retries it on a background
     /// thread.
     #[cold]
     #[must_use]
-    pub fn postponed() -> Self {
-        Self::new(Self::POSTPONED, "")
+    pub fn would_block() -> Self {
+        Self::new(Self::WOULD_BLOCK, "")
     }
 
-    /// Whether it was made by [`Self::postponed`].
+    /// Whether it was made by [`Self::would_block`].
     #[must_use]
-    pub fn is_postponed(&self) -> bool {
-        self.action == Self::POSTPONED
+    pub fn is_would_block(&self) -> bool {
+        self.action == Self::WOULD_BLOCK
     }
 
     pub(crate) fn new(action: &'static str, reason: impl std::fmt::Display) -> Self {
@@ -139,11 +139,11 @@ pub trait View {
     fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_>;
     /// Keys of `[start, end)` in descending order.
     fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_>;
-    /// Like [`View::get`], but returns [`EngineError::postponed`] instead of reading from disk.
+    /// Like [`View::get`], but returns [`EngineError::would_block`] instead of reading from disk.
     fn try_get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.get(key)
     }
-    /// Like [`View::scan`], but yields [`EngineError::postponed`] when it needs the disk or meets many tombstones.
+    /// Like [`View::scan`], but yields [`EngineError::would_block`] when it needs the disk or meets many tombstones.
     fn try_scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
         self.scan(start, end)
     }
@@ -155,7 +155,7 @@ pub trait View {
     /// that are not cheaply available are skipped. Faster than one [`View::get`] per key. `seen` must not use the view.
     fn peek(&self, _changes: &Changes, _seen: &mut dyn FnMut(usize, &[u8])) {}
     /// Charges CPU work that costs as much as reading `rows` rows. A view with a read budget returns
-    /// [`EngineError::postponed`] if that exceeds the budget.
+    /// [`EngineError::would_block`] if that exceeds the budget.
     fn charge(&self, _rows: u64) -> Result<(), EngineError> {
         Ok(())
     }

@@ -185,14 +185,14 @@ impl ModelDisk {
 
     fn try_get(&self, map: &Map, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         match self.next_cold() {
-            Some(_) => Err(EngineError::postponed()),
+            Some(_) => Err(EngineError::would_block()),
             None => Ok(self.get(map, key)),
         }
     }
 
     fn try_scan<'a>(&self, pairs: Pairs<'a>) -> Pairs<'a> {
         match self.next_cold() {
-            Some(warm) => Box::new(pairs.take(warm).chain([Err(EngineError::postponed())])),
+            Some(warm) => Box::new(pairs.take(warm).chain([Err(EngineError::would_block())])),
             None => pairs,
         }
     }

@@ -87,6 +87,7 @@ mod store {
     pub(crate) mod jobs;
     pub(crate) mod panics;
     pub(crate) mod scene;
+    pub(crate) mod waiting;
 }
 #[path = "../../../sim/tests/lab/support.rs"]
 #[allow(dead_code, reason = "other tests use the rest")]
@@ -140,6 +141,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
                 store::panics::SCENES,
                 store::fast_path::SCENES,
                 store::converting::SCENES,
+                store::waiting::SCENES,
             ];
             store::scene::run(&scenes.concat(), seed)
         }

@@ -50,7 +50,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/store/apply.rs",
-        original: "`model.forget_cached(shard.descriptor);` model.note_summary(",
+        original: "`model.forget_cached(shard.descriptor);` model.note_changes(",
         replacement: "",
     },
     Mutant {
@@ -60,7 +60,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/model/redis/apply.rs",
-        original: "`summary.pick(self.watches.names());`",
+        original: "`summary.pick(self.sequencer.watches.names());`",
         replacement: "",
     },
     Mutant {
@@ -69,7 +69,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "V1: a swap of databases breaks the watch of a key that neither has",
         suite: "holds",
         check: "a cold swap breaks only the watches of keys that it brings",
-        file: "crates/models/redis/src/watches/lookups.rs",
+        file: "crates/models/redis/src/watches/mod.rs",
         original: "if `swapped != 0` {",
         replacement: "false",
     },
@@ -100,7 +100,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "a command ends in time",
         file: "crates/cluster/store/src/model/redis/apply.rs",
-        original: "`summary.pick(self.waits.names());`",
+        original: "`summary.pick(self.sequencer.waits.names());`",
         replacement: "",
     },
     Mutant {

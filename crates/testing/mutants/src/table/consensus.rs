@@ -223,8 +223,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         file: "crates/cluster/store/src/store/turn.rs",
         original: "``self.notice_role(times, at);",
         replacement: "if self.shards[at].raft.role() != Role::Leader {
-                for read in self.shards[at].take_reads() {
-                    self.serve_read(times, at, read)?;
+                for read in self.shards[at].raft.reads_mut().take_all() {
+                    let (mut parts, queue, _) = self.parts();
+                    queue.serve(&mut parts, times, at, read)?;
                 }
             }",
     },
@@ -315,8 +316,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "disk",
         check: "only a leader reads under a lease",
         file: "crates/cluster/store/src/replica/reads.rs",
-        original: "`self.holds_lease(lease_us, times.mono_us)`",
-        replacement: "let before = quorate_raft::Term(self.raft.term().0.saturating_sub(1));
+        original: "`self.holds_lease(host.options.lease_us(), times.mono_us)`",
+        replacement: "let (before, lease_us) = (quorate_raft::Term(self.raft.term().0.saturating_sub(1)), host.options.lease_us());
             self.holds_lease(lease_us, times.mono_us) || self.lease.holds(before, lease_us, times.mono_us)",
     },
     Mutant {
@@ -359,7 +360,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "P: a batch that goes in front of a large one does not look how much room there is",
         suite: "log",
         check: "recovered what never was",
-        file: "crates/replication/storage/src/log/ahead.rs",
+        file: "crates/replication/storage/src/log/large_batch.rs",
         original: "if !`fits` {",
         replacement: "true",
     },
@@ -369,7 +370,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "P: the room in front of a large batch that nobody used is not filled",
         suite: "log",
         check: "recovered what never was",
-        file: "crates/replication/storage/src/log/ahead.rs",
+        file: "crates/replication/storage/src/log/large_batch.rs",
         original: "if `end < place.offset` {",
         replacement: "false",
     },

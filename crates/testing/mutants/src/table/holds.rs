@@ -70,7 +70,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "sweeps leave held slots alone",
         file: "crates/cluster/store/src/model/redis/sweeps.rs",
-        original: "`!self.holds.is_stalled(kv::slot_of(key))`",
+        original: "`!self.sequencer.locks.is_stalled(kv::slot_of(key))`",
         replacement: "true",
     },
     Mutant {
@@ -80,7 +80,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "a pop that waited for another",
         file: "crates/cluster/store/src/model/redis/participant/gate.rs",
-        original: "if `self.holds.parks_write(&pop.op)`",
+        original: "if `self.locks.blocks_write(&pop.op)`",
         replacement: "false",
     },
     Mutant {
@@ -90,7 +90,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "writes follow a finish",
         file: "crates/cluster/store/src/model/redis/participant/gate.rs",
-        original: "`self.holds.awaits_finish(query, shard.applied.index)`",
+        original: "`self.locks.awaits_finish(query, shard.applied.index)`",
         replacement: "false",
     },
     Mutant {
@@ -100,7 +100,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "a hold waits for earlier writes",
         file: "crates/cluster/store/src/store/rounds.rs",
-        original: "take_read(&mut self.host, times, `true`, read)",
+        original: "self.lead_read(times, at, `true`, read)",
         replacement: "!matches!(read.query, quorate_proto::Query::LockSlots(_))",
     },
     Mutant {
@@ -120,7 +120,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "silence breaks a ticket",
         file: "crates/cluster/store/src/model/redis/participant/gate.rs",
-        original: "`Some(hold.batch) > self.holds.ended`",
+        original: "`Some(hold.batch) > self.locks.ended`",
         replacement: "true",
     },
     Mutant {
@@ -169,7 +169,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "C6: a snapshot lacks what is prepared",
         suite: "holds",
         check: "a snapshot carries",
-        file: "crates/models/redis/src/transfer.rs",
+        file: "crates/models/redis/src/snapshot/transfer.rs",
         original: "(PREPARED, `sessions`)",
         replacement: "Space(u32::MAX)",
     },
@@ -279,9 +279,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "V2: a transaction is judged before the Finish ahead of it is applied",
         suite: "holds",
         check: "a finish breaks the watch",
-        file: "crates/cluster/store/src/model/redis/holding.rs",
-        original: "self.watches.proposed(`&op`,",
-        replacement: "if matches!(op, Op::Finish(_)) { &Op::Noop } else { &op }",
+        file: "crates/cluster/store/src/model/redis/watching.rs",
+        original: "self.watches.proposed(`op`,",
+        replacement: "if matches!(op, Op::Finish(_)) { &Op::Noop } else { op }",
     },
     Mutant {
         area: "transactions over shards",

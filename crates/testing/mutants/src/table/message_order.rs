@@ -9,7 +9,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "E9: a write is answered before the subscribers have its messages",
         suite: "queues",
         check: "a subscriber gets messages in the order of their commands",
-        file: "crates/cluster/store/src/store/listeners.rs",
+        file: "crates/cluster/store/src/store/parts.rs",
         original: "if `receipts.is_idle()` {",
         replacement: "true",
     },
@@ -30,7 +30,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "a subscriber gets messages in the order of their commands",
         file: "crates/cluster/store/src/store/lead.rs",
-        original: "`self.answer_behind_messages(at, write.waiter, outcome, write.deadline_us);`",
+        original: "`self.parts().0.answer_behind_messages(shard, write.waiter, outcome, write.deadline_us);`",
         replacement: "self.host.answer(write.waiter, outcome);",
     },
     Mutant {

@@ -179,7 +179,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "splits",
         check: "a damaged replica is quarantined",
         file: "crates/cluster/store/src/membership/split.rs",
-        original: "`registry.orphans_term(child, own).is_none()`",
+        original: "`registry.orphan_term(child, own).is_none()`",
         replacement: "true",
     },
     Mutant {
@@ -354,7 +354,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "a CAS sets the value whatever the key holds",
         suite: "everything",
         check: "clients see a linearizable history",
-        file: "crates/models/redis/src/apply/strings.rs",
+        file: "crates/models/redis/src/ops/strings.rs",
         original: "if `old.string_len() != expected.len() || self.whole(key, &old)? != expected` {",
         replacement: "false",
     },

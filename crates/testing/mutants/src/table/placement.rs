@@ -130,7 +130,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "placement",
         check: "in a config every slot has one shard",
         file: "crates/cluster/controller/src/placement.rs",
-        original: "shards: `shared_out(config, &all)`",
+        original: "shards: `rebalanced(config, &all)`",
         replacement: "BTreeMap::new()",
     },
     Mutant {
@@ -150,7 +150,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "placement",
         check: "in a config every slot has one shard, every shard one group, every store at most one",
         file: "crates/cluster/controller/src/placement.rs",
-        original: "`shared_out(config, &left)`, groups: groups.iter().map(|group| (*group, None))",
+        original: "`rebalanced(config, &left)`, groups: groups.iter().map(|group| (*group, None))",
         replacement: "BTreeMap::new()",
     },
     Mutant {

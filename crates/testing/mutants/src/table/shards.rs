@@ -182,7 +182,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "splits",
         check: "a process stops only for what its disks do",
         file: "crates/cluster/store/src/membership/split.rs",
-        original: "campaigns, } = `birth`;", replacement: "Birth { batch: quorate_storage::engine::BatchSeq(0), ..birth }",
+        original: "campaigns, } = `new_replica`;", replacement: "NewReplica { batch: quorate_storage::engine::BatchSeq(0), ..new_replica }",
     },
     Mutant {
         area: "time",
@@ -190,7 +190,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "T2: a write answers that an expired key is gone and leaves it, for a leader whose clock is behind to show it",
         suite: "everything",
         check: "clients see a linearizable history",
-        file: "crates/models/redis/src/keys.rs",
+        file: "crates/models/redis/src/keys/mod.rs",
         original: "if stored.has_ended(self.read_time()) { `self.erase(key, at.clone(), &stored);`",
         replacement: "",
     },

@@ -29,8 +29,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "Z1: a shard sleeps through the timeout of a blocked client",
         suite: "scenes",
         check: "a command ends in time",
-        file: "crates/cluster/store/src/model/redis/idle.rs",
-        original: "`!self.has_waits()`",
+        file: "crates/cluster/store/src/model/redis/sequencer.rs",
+        original: "`!self.has_blocked()`",
         replacement: "true",
     },
     Mutant {

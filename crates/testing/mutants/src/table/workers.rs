@@ -10,7 +10,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "workers",
         check: "no empty replica replaces the child of a split",
         file: "crates/cluster/store/src/membership/lifecycle.rs",
-        original: "let must_wait = `registry.is_being_born(shard)` ||",
+        original: "let must_wait = `registry.is_awaiting_start(shard)` ||",
         replacement: "false",
     },
     Mutant {

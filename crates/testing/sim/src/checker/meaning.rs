@@ -102,7 +102,7 @@ pub(crate) fn meaning(body: &ForwardBody) -> Meaning {
         | Op::RunIn(_)
         | Op::CountKeys
         | Op::FlushDatabases
-        | Op::Walked { .. }
+        | Op::ConversionProgress { .. }
         | Op::Convert { .. }
         | Op::SweepDatabases { .. }
         | Op::ExpireSessions { .. }

@@ -89,7 +89,7 @@ impl Witness {
                 // Ordered key spaces have their own checker.
                 Ok(command) if command.op.feature() == Some(proto::Feature::OrderedKeys) => return,
                 Ok(command) => {
-                    let ops = command.op.unbundled().into_iter();
+                    let ops = command.op.into_single_writes().into_iter();
                     ops.map(|op| Some(LogCommand { op, ..command })).collect()
                 }
                 // A leader's first entry is empty.

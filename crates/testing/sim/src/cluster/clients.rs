@@ -2,7 +2,7 @@
 //! after a turn.
 
 use quorate_proto::Feature;
-use quorate_resp::client::ClientLimits;
+use quorate_resp::ClientLimits;
 use quorate_store::{ClientOutcome, ClientRequest, Input, Refusal, RequestId, RouteMode};
 
 use super::connections::record_reply;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use quorate_client_core::resp::{Reply, encode};
-use quorate_resp::client::ClientLimits;
+use quorate_resp::ClientLimits;
 use quorate_store::RouteMode;
 
 use super::node::Node;

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use quorate_lua::{Interpreter, Script};
 use quorate_proto::Reply;
-use quorate_resp::client::{Access, Caller};
+use quorate_resp::{Access, Caller};
 use quorate_store::kv::scripts::{Runner, ScriptCall, ScriptMode, Shard};
 use quorate_store::{Round, Rounded};
 

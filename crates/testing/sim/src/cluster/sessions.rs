@@ -5,10 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use quorate_client_core::resp::decode;
 use quorate_proto::{ClientsQuery, ForwardBody, Op, Query};
-use quorate_resp::client::{
-    ClientContext, ClientLimits, ClientSession, NodeView, Numbering, Sentinel, StoreInfo,
-};
 use quorate_resp::system::{CpuTimes, System};
+use quorate_resp::{ClientContext, ClientLimits, ClientSession, NodeView, Numbering, Sentinel, StoreInfo};
 use quorate_storage::{Identity, StoreId};
 use quorate_store::{ClientOutcome, ClientRequest, Deferred, FastPath, RequestId, RouteMode, Store, Times};
 
@@ -210,7 +208,7 @@ impl Sessions {
             }
             for request in requests {
                 let is_read = matches!(request.body, ForwardBody::Read(_));
-                let room = is_read.then(|| session.room_for(request.id)).flatten();
+                let room = is_read.then(|| session.answer_limit_for(request.id)).flatten();
                 note_request(connection, &request, turn);
                 driver.submit(times, request, room)?;
             }

@@ -4,7 +4,7 @@
 use quorate_client_core::resp::Reply;
 use quorate_proto::{CommandError, PeerMessage, Published, Run};
 use quorate_raft::Entry;
-use quorate_resp::client::ClientSession;
+use quorate_resp::ClientSession;
 use quorate_storage::disk::is_down;
 use quorate_storage::engine::{BatchSeq, EngineError};
 use quorate_storage::log::{LogError, LogOp};

@@ -266,7 +266,7 @@ fn may_read(login: &Login, key: u64) -> bool {
     )];
     login
         .user()
-        .judge(&Request {
+        .authorize(&Request {
             command: "get",
             keys,
             ..Request::default()

@@ -76,7 +76,7 @@ pub(super) fn check(view: &dyn View, spaces: Spaces) -> Result<u64, Violation> {
     })?;
     scan.databases()?;
     scan.each(marks, Scan::mark)?;
-    scan.each(database_ranges::buried(space), Scan::mark)?;
+    scan.each(database_ranges::garbage(space), Scan::mark)?;
     scan.each(keys, Scan::key)?;
     scan.each(database_ranges::keys(space), Scan::key)?;
     scan.each(elements, Scan::element)?;
@@ -152,7 +152,7 @@ impl Scan<'_> {
             return Err(orphan(row));
         }
         let stored = Stored::decode(value).map_err(Violation::unreadable)?;
-        if self.is_converted && kv::forms::is_old(&stored) && self.is_of_clients(row)? {
+        if self.is_converted && kv::encodings::is_old(&stored) && self.is_of_clients(row)? {
             let detail = format!("\"{}\" has one", row.escape_ascii());
             return Err(Violation::new("a converted shard has no old forms", detail));
         }

@@ -13,7 +13,7 @@ use quorate_client_core::resp::{Reply, decode};
 use quorate_client_core::{Effect, Error, Moment, Reason, ServerError};
 use quorate_proto::ordered::OrderedWrite;
 use quorate_proto::{Answer, ForwardBody, Op};
-use quorate_resp::client::ordered::{reply_of, request_of};
+use quorate_resp::ordered::{reply_of, request_of};
 use quorate_store::ClientOutcome;
 
 use super::isolation::Record;

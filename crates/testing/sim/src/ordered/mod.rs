@@ -20,7 +20,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
 use quorate_proto::{Feature, ForwardBody, UnknownReason};
-use quorate_resp::client::ordered::target_of;
+use quorate_resp::ordered::target_of;
 use quorate_store::{ClientOutcome, ClientRequest, Input, ReadFrom, Refusal, RequestId, RouteMode, Target};
 
 use crate::cluster::{Cluster, Event, OrderedStep};

@@ -1,7 +1,7 @@
 //! Derives a plan from a seed. Optional features draw from separate random streams (the seed XOR a constant), so that
 //! adding a feature does not change the rest of a seed's plan.
 
-use quorate_resp::client::{ClientLimits, PipelineOrder};
+use quorate_resp::{ClientLimits, PipelineOrder};
 use quorate_storage::log::LogOptions;
 use quorate_store::StoreOptions;
 use quorate_store::rsm::{Limits, Policy};

@@ -16,7 +16,7 @@ mod workloads;
 
 use bytes::Bytes;
 use quorate_proto::{Labels, ZONE};
-use quorate_resp::client::ClientLimits;
+use quorate_resp::ClientLimits;
 use quorate_storage::log::LogOptions;
 use quorate_store::{LeaseTiming, StoreOptions};
 

@@ -94,7 +94,7 @@ impl World {
             if let Payload::Normal(data) = &entry.payload
                 && let Ok(command) = Command::decode(data)
             {
-                for op in command.op.unbundled() {
+                for op in command.op.into_single_writes() {
                     if let Op::Set { key, value, .. } = op {
                         found.insert(key.to_vec(), value.to_vec());
                     }

@@ -2,7 +2,7 @@
 //! (exactly-once sessions), and records the outcome that each reply implies.
 
 use quorate_client_core::resp::Reply;
-use quorate_resp::client::PipelineOrder;
+use quorate_resp::PipelineOrder;
 
 use super::commands::{Command, Key, KeySet, LISTS, TAGS, Words, text, words};
 use super::harness::{Action, Harness};

@@ -1,6 +1,6 @@
 //! Scripted tests of ONCE, WATCH, MGET and pipelines across shards.
 
-use quorate_resp::client::PipelineOrder;
+use quorate_resp::PipelineOrder;
 use quorate_sim::Setup;
 use quorate_sim::script::BatchStep::{LockSlots, OptimisticRead};
 use quorate_sim::script::MessageKind;

@@ -89,7 +89,7 @@ fn is_recovered_from_before_the_split(seed: u64) -> Result<(), Violation> {
     let (operator, first) = (world.client("operator"), losses[0].recovery.clone());
     assert!(world.recover(operator, &lost, Vec::from_iter(first))?.is_done());
 
-    let refusal = Reply::of(|reply| reply.error(kv::apart::REFUSAL.as_bytes()));
+    let refusal = Reply::of(|reply| reply.error(kv::dedicated::REFUSAL.as_bytes()));
     assert_eq!(ask(&mut world, command(1, "move n 4"))?, Answer::Reply(refusal));
     assert_eq!(ask(&mut world, command(1, "incrby n 0"))?, int(1));
     // The oracle finds rows of the database that were left without an owner.

@@ -268,7 +268,7 @@ fn k_26_a_lock_never_has_two_holders() {
                                 assert_eq!(lock.holder, None, "{me} has the lock as well");
                                 lock.holder = Some(id);
                                 lock.taken += 1;
-                                state = State::SlotLocks;
+                                state = State::Holds;
                             }
                             return Next::Sleep(chance.range(1, 20) * MILLISECOND);
                         }
@@ -277,9 +277,9 @@ fn k_26_a_lock_never_has_two_holders() {
                             state = State::Wants;
                             return Next::Sleep(chance.range(1, 20) * MILLISECOND);
                         }
-                        State::SlotLocks | State::Wants => {}
+                        State::Holds | State::Wants => {}
                     }
-                    let (expected, value) = if matches!(state, State::SlotLocks) {
+                    let (expected, value) = if matches!(state, State::Holds) {
                         assert_eq!(lock.borrow_mut().holder.take(), Some(id), "{me}");
                         state = State::Releases;
                         (me.as_str(), "free")
@@ -310,6 +310,6 @@ fn k_26_a_lock_never_has_two_holders() {
 enum State {
     Wants,
     Asks,
-    SlotLocks,
+    Holds,
     Releases,
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use quorate_model_redis::cross_shard::{ClockReading, Draft, LocalTime, Signals};
+use quorate_model_redis::cross_shard::{BatchExecutor, ClockReading, LocalTime, Signals};
 use quorate_proto::{Answer, BatchId, CommandError, LockedSlots, Outcome, TimedLockedSlots, Work};
 
 use super::decisions::Decisions;
@@ -45,7 +45,7 @@ pub(super) struct Batch {
     /// The first ones are those that the draft has.
     pub(super) members: Vec<Member>,
     /// Empty while a pass has it.
-    pub(super) draft: Box<Draft>,
+    pub(super) draft: Box<BatchExecutor>,
     participants: Participants,
     phase: Phase,
     /// When its first pass began, by the monotonic clock.

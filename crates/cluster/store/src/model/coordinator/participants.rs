@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use quorate_model_redis::cross_shard::{Draft, Need};
+use quorate_model_redis::cross_shard::{BatchExecutor, Need};
 use quorate_proto::{
     BatchId, Feature, ForwardBody, LockSlots, LockToken, LockedSlots, Op, Publication, Query, Release,
 };
@@ -152,7 +152,7 @@ impl Participants {
     pub(super) fn ask_for_votes(
         &mut self,
         around: &Surroundings<'_>,
-        draft: &Draft,
+        draft: &BatchExecutor,
         patience_ms: u32,
         out: &mut Outbox,
     ) -> Vec<u16> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_model_common::Space;
 use quorate_model_redis::EntryTime;
-use quorate_model_redis::cross_shard::{Draft, Need, Signals, Transaction};
+use quorate_model_redis::cross_shard::{BatchExecutor, Need, Signals, Transaction};
 use quorate_model_redis::scripts::{Runner, Setting};
 use quorate_proto::{BatchId, KeyEvents};
 use quorate_storage::engine::EngineError;
@@ -14,7 +14,7 @@ use crate::model::redis::audience::Audience;
 
 pub(crate) struct Pass {
     pub(super) batch: BatchId,
-    pub(super) draft: Box<Draft>,
+    pub(super) draft: Box<BatchExecutor>,
     /// Those that have not run yet.
     pub(super) transactions: Vec<Arc<Transaction>>,
     pub(super) wall_ms: u64,
@@ -27,8 +27,8 @@ pub(crate) struct Pass {
 #[derive(Debug)]
 pub(crate) struct Passed {
     pub(crate) batch: BatchId,
-    pub(super) draft: Box<Draft>,
-    /// See [`Draft::pass`].
+    pub(super) draft: Box<BatchExecutor>,
+    /// See [`BatchExecutor::pass`].
     pub(super) missed: Vec<Vec<Need>>,
     pub(crate) panics: Vec<EngineError>,
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_model_redis::cross_shard::Draft;
+use quorate_model_redis::cross_shard::BatchExecutor;
 use quorate_proto::{LockSlots, RowRange};
 
 const SLOTS_MAX: usize = 1024;
@@ -14,7 +14,7 @@ const ROWS_MAX: u32 = 256;
 pub(super) struct ReadAhead(BTreeMap<u16, Vec<RowRange>>);
 
 impl ReadAhead {
-    pub(super) fn learn(&mut self, draft: &Draft) {
+    pub(super) fn learn(&mut self, draft: &BatchExecutor) {
         if self.0.len() >= SLOTS_MAX {
             self.0.clear();
         }

@@ -2,7 +2,7 @@
 
 use quorate_model_common::Txn;
 use quorate_model_redis::Generations;
-use quorate_model_redis::forms::{self, Stage};
+use quorate_model_redis::encodings::{self, Stage};
 use quorate_proto::{Feature, Op};
 use quorate_raft::Index;
 use quorate_storage::engine::EngineError;
@@ -42,7 +42,7 @@ impl Conversion {
         let spaces = shard.descriptor.spaces();
         let Some(mut ops) = self
             .search
-            .run(searcher, move |rows| forms::search(rows, spaces))?
+            .run(searcher, move |rows| encodings::search(rows, spaces))?
         else {
             return Ok(Vec::new());
         };

@@ -1,7 +1,7 @@
 //! What a leader knows about the expiry of keys.
 
 use bytes::Bytes;
-use quorate_model_redis::{Due, Frontier};
+use quorate_model_redis::{Due, SweepCursor};
 use quorate_proto::Op;
 use quorate_raft::Term;
 
@@ -13,11 +13,11 @@ use crate::time::NothingDue;
 #[derive(Debug, Default)]
 pub(crate) struct Frontiers {
     term: Option<Term>,
-    pub(super) marks: Frontier,
-    pub(super) database_marks: Frontier,
-    pub(super) database_deadlines: Frontier,
+    pub(super) marks: SweepCursor,
+    pub(super) database_marks: SweepCursor,
+    pub(super) database_deadlines: SweepCursor,
     /// The job to which the three are lent.
-    pub(super) search: Search<(Vec<Op>, [Frontier; 3])>,
+    pub(super) search: Search<(Vec<Op>, [SweepCursor; 3])>,
     pub(super) pace: Pace,
 }
 
@@ -33,7 +33,7 @@ impl Frontiers {
         self
     }
 
-    pub(super) fn each(&mut self) -> [&mut Frontier; 3] {
+    pub(super) fn each(&mut self) -> [&mut SweepCursor; 3] {
         [
             &mut self.marks,
             &mut self.database_marks,

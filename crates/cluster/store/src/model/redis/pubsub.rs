@@ -255,7 +255,7 @@ impl PubSub {
     /// So many clients of this worker subscribe to a topic now.
     pub(crate) fn subscribed(&mut self, post: &mut impl Post, here: &Here<'_>, topic: Topic, now: u32) {
         let before = self.listening.subscribed(post, &topic, now);
-        if post.has_company() {
+        if post.has_other_workers() {
             post.tell_subscribers(topic.clone(), before, now);
         }
         self.count_changed(post, topic, before, now);
@@ -432,7 +432,7 @@ impl PubSub {
         for to in post.peers() {
             link.clone().send(post, to);
         }
-        if post.has_company() {
+        if post.has_other_workers() {
             let message = link.clone().message_for(post, post.id());
             tell_workers(post, &message);
         }

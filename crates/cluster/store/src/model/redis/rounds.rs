@@ -33,7 +33,7 @@ fn belongs_to(shard: &ShardState<'_>, op: &Op) -> bool {
     kv::address_of_op(op).is_none_or(|address| shard.descriptor.has(&address))
         && shard
             .descriptor
-            .gave_away(|| kv::apart::unsplittable_of_op(op))
+            .gave_away(|| kv::dedicated::unsplittable_of_op(op))
             .is_none()
 }
 

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_model_redis::batches::slot_of_key_row;
+use quorate_model_redis::cross_shard::participant::slot_of_key_row;
 use quorate_model_redis::waits::{Changed, changed};
-use quorate_model_redis::{self as kv, Frontier};
+use quorate_model_redis::{self as kv, SweepCursor};
 
 type Row = (Bytes, Option<Bytes>);
 
@@ -36,7 +36,7 @@ impl Summary {
                     slot_of_key_row(&row.0).is_some_and(|slot| slots.insert(slot))
                 }
                 Some(Changed::Database) => true,
-                None if Frontier::must_hear_of(row) => {
+                None if SweepCursor::must_hear_of(row) => {
                     summary.marks += 1;
                     summary.has_all_marks()
                 }

@@ -146,7 +146,7 @@ impl Redis {
             && shard.descriptor.has_slot(kv::DATABASES_SLOT)
             && tick.version >= Feature::Databases.since();
         let spaces = shard.descriptor.spaces();
-        let search = move |rows: &Rows<'_>, [marks, database_marks, deadlines]: [&mut kv::Frontier; 3]| {
+        let search = move |rows: &Rows<'_>, [marks, database_marks, deadlines]: [&mut kv::SweepCursor; 3]| {
             let mut sweeps = Vec::new();
             if of_elements {
                 sweeps = kv::element_sweeps(rows, spaces, marks)?;
@@ -165,7 +165,7 @@ impl Redis {
         if let Some(sweeps) = searcher.try_here(|rows| search(rows, frontiers.each()))? {
             return Ok(sweeps);
         }
-        let mut lent = frontiers.each().map(kv::Frontier::lend);
+        let mut lent = frontiers.each().map(kv::SweepCursor::lend);
         frontiers.search = searcher.begin_search(JobKind::Background, Wake::Nobody, move |rows| {
             Ok((search(rows, lent.each_mut())?, lent))
         });

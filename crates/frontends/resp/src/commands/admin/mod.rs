@@ -265,10 +265,13 @@ mod tests {
 
     #[test]
     fn the_help_has_the_subcommands_of_the_page() {
-        let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/commands.md"))
-            .unwrap();
+        let page = std::fs::read_to_string(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../../docs/reference/admin-commands.md"
+        ))
+        .unwrap();
         let section = page
-            .split("### Quorate's own commands")
+            .split("# Quorate's own commands")
             .nth(1)
             .unwrap()
             .split("\n#")

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use quorate_model_redis::commands::{FLUSH_THE_REST, databases_of};
-use quorate_model_redis::{DATABASES, DATABASES_SLOT, apart};
+use quorate_model_redis::{DATABASES, DATABASES_SLOT, dedicated};
 use quorate_proto::{
     COORDINATOR_SLOT, CrossShard, Feature, ForwardBody, Op, Query, Unsplittable, UnsplittableSet,
 };
@@ -65,7 +65,7 @@ impl ClientSession {
             .dedicated_databases()
             .any(|(database, _)| pair.contains(&database))
         {
-            Some(apart::REFUSAL)
+            Some(dedicated::REFUSAL)
         } else {
             (swaps && pair.contains(&0)).then_some(NO_SWAP)
         }

@@ -126,7 +126,7 @@ impl ClientSession {
             .login_state
             .login
             .as_ref()
-            .is_some_and(|login| login.user().judge(&right).is_ok());
+            .is_some_and(|login| login.user().authorize(&right).is_ok());
         if !is_allowed || self.output.len() + self.replies.bytes() > SUBSCRIBER_BYTES_MAX {
             return false;
         }

@@ -24,7 +24,7 @@ fn answer_limit(ahead: u32) -> Option<u32> {
 
 impl ClientSession {
     /// The size limit for the answer to a read that was just made. `None` if it has no limit.
-    pub fn room_for(&mut self, id: RequestId) -> Option<u32> {
+    pub fn answer_limit_for(&mut self, id: RequestId) -> Option<u32> {
         // The answered parts of a long MGET stay in the reply queue, which can therefore exceed the pipeline depth.
         let limit = answer_limit(self.ahead_of(id).min(self.flow.limits.pipeline_depth_max as u32))?;
         let entry_id = match *self.replies.get_mut(id.0 as u32)? {

@@ -2,7 +2,7 @@
 
 use quorate_model_redis::commands;
 use quorate_model_redis::commands::announcer_number;
-use quorate_model_redis::cross_shard::home_slot;
+use quorate_model_redis::cross_shard::answer_slot;
 use quorate_model_redis::scripts::ScriptCall;
 use quorate_proto::{COORDINATOR_SLOT, ForwardBody, Op, Query, Run, Work};
 use quorate_store::{ClientRequest, Target};
@@ -84,7 +84,7 @@ impl Footprint {
                 Work::Run { run, .. } => {
                     let role = role_of(run);
                     if role == Role::Program && !run.keys.is_empty() {
-                        home = home_slot(&cross_shard.work);
+                        home = answer_slot(&cross_shard.work);
                     }
                     (role, false)
                 }

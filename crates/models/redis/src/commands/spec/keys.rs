@@ -28,8 +28,8 @@ pub enum Find {
     /// The first half of the arguments after STREAMS.
     Streams,
     /// The argument after each occurrence of this keyword.
-    Behind(&'static str),
-    /// Like [`Find::Behind`], but COMMAND INFO reports the position as unknown. An empty keyword finds no
+    After(&'static str),
+    /// Like [`Find::After`], but COMMAND INFO reports the position as unknown. An empty keyword finds no
     /// key.
     Unknown(&'static str),
 }
@@ -64,10 +64,10 @@ pub const fn streams(at: i32, flags: &'static str) -> KeySpec {
     KeySpec::new(at, Find::Streams, flags)
 }
 
-/// See [`Find::Behind`].
+/// See [`Find::After`].
 #[must_use]
 pub const fn after(word: &'static str, at: i32, flags: &'static str) -> KeySpec {
-    KeySpec::new(at, Find::Behind(word), flags)
+    KeySpec::new(at, Find::After(word), flags)
 }
 
 /// See [`Find::Unknown`]. The search begins after the first key, whose name may equal the keyword.

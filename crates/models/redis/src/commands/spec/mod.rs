@@ -406,7 +406,7 @@ impl Spec {
                     (at + 1..=at + words / 2).for_each(found);
                 }
                 Find::Unknown("") => {}
-                Find::Behind(word) | Find::Unknown(word) => {
+                Find::After(word) | Find::Unknown(word) => {
                     let words = (at..count.saturating_sub(1)).filter(|at| args.is(*at, word));
                     words.for_each(|at| found(at + 1));
                 }

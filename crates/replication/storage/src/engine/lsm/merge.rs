@@ -196,7 +196,7 @@ impl Merge {
         let (mut first, mut at) = (0, 0);
         while let Some((cursor, change, _)) = self.cursors.get_mut(at) {
             if self.dead > DEAD_MAX && self.plan.disk == Disk::Avoid {
-                return Err(EngineError::postponed());
+                return Err(EngineError::would_block());
             }
             if change.is_none() {
                 *change = cursor.step(&self.plan)?;

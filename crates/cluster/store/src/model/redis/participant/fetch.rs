@@ -3,7 +3,7 @@
 use quorate_model_common::Txn;
 use quorate_model_common::sessions::Standing;
 use quorate_model_redis::backup::Cursor;
-use quorate_model_redis::batches::Fetcher;
+use quorate_model_redis::cross_shard::participant::Fetcher;
 use quorate_model_redis::{Generations, ReadTime};
 use quorate_proto::{Answer, Feature, LockSlots, LockedSlots, Outcome, TimedLockedSlots};
 

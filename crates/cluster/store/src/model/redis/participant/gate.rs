@@ -1,6 +1,6 @@
 //! Decides which requests pass while a batch has slots of the shard, and takes the batch from one phase to the next.
 
-use quorate_model_redis::batches::slot_of_row;
+use quorate_model_redis::cross_shard::participant::slot_of_row;
 use quorate_proto::{Answer, Feature, Finish, LockSlots, Op, Prepare, Query, Release};
 use quorate_raft::{Entry, Payload, Term};
 use quorate_storage::engine::EngineError;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use quorate_model_redis::batches::slot_of_key_row;
+use quorate_model_redis::cross_shard::participant::slot_of_key_row;
 use quorate_model_redis::{self as kv, KeyCounts, Read, ReadTime};
 use quorate_proto::{
     Answer, LockedSlots, OptimisticAnswer, OptimisticRead, Query, ReadVersion, ValidateRead,

@@ -3,8 +3,8 @@
 use quorate_model_common::Txn;
 use quorate_model_common::layout::malformed;
 use quorate_model_common::sessions::{self, Standing};
-use quorate_model_redis::batches::prepared_key;
-use quorate_model_redis::forms;
+use quorate_model_redis::cross_shard::participant::prepared_key;
+use quorate_model_redis::encodings;
 use quorate_model_redis::watches::Hidden;
 use quorate_proto::{
     Answer, Feature, Finish, Op, Prepare, PreparedAnswer, Ran, Reply, SessionTotals, SessionWrite,
@@ -102,7 +102,7 @@ impl Redis {
         };
         self.apply_effects(batch, of, &effects)?;
         // The coordinator may have heard of the switch before this store.
-        if forms::note_batch(&mut batch.txn, &mut self.generations, &effects.changes)? {
+        if encodings::note_batch(&mut batch.txn, &mut self.generations, &effects.changes)? {
             batch.notes.push(Note::Needs(Feature::LargeKeys));
         }
         let txn = &mut batch.txn;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model_redis::batches::{slot_of_row, slots_of_range};
+use quorate_model_redis::cross_shard::participant::{slot_of_row, slots_of_range};
 use quorate_model_redis::{self as kv, DATABASES_SLOT};
 use quorate_proto::{BackupStep, LockSlots, Op, Prepare, Query, WatchedKey};
 

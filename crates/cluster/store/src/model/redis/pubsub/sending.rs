@@ -17,7 +17,7 @@ pub(super) fn send_to_all(post: &mut impl Post, message: &PubSubMessage) {
 
 /// Passes a message to the other workers, as if another store had sent it.
 pub(super) fn tell_workers(post: &mut impl Post, message: &PubSubMessage) {
-    if post.has_company() {
+    if post.has_other_workers() {
         post.pass_to_workers(PeerMessage::PubSub(Box::new(message.clone())));
     }
 }

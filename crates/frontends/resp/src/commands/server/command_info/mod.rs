@@ -141,7 +141,7 @@ fn write_keys(keys: &KeySpec, writer: &mut Writer<'_>) {
     let (kind, numbers) = match keys.find {
         // In Redis's format the last key is relative to the first.
         Find::Range { last, step } => range(if last > 0 { last - keys.at } else { last }, step, 0),
-        Find::Behind(_) => range(0, 1, 0),
+        Find::After(_) => range(0, 1, 0),
         Find::Streams => range(-1, 1, 2),
         Find::Counted => ("keynum", [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]),
         Find::Unknown(_) => {
@@ -160,11 +160,11 @@ fn write_keys(keys: &KeySpec, writer: &mut Writer<'_>) {
 fn write_begin(keys: &KeySpec, writer: &mut Writer<'_>) {
     writer.bulk(b"begin_search");
     let find = if keys.find == Find::Streams {
-        Find::Behind("STREAMS")
+        Find::After("STREAMS")
     } else {
         keys.find
     };
-    if let Find::Behind(word) = find {
+    if let Find::After(word) = find {
         write_search("keyword", 2, writer);
         writer.bulk(b"keyword");
         writer.bulk(word.as_bytes());

@@ -54,7 +54,7 @@ fn a_cold_try_is_postponed_until_a_read_has_waited() {
         assert!(
             [one.unwrap_err(), up.unwrap_err(), down.unwrap_err()]
                 .iter()
-                .all(EngineError::is_postponed)
+                .all(EngineError::is_would_block)
         );
         assert_eq!(view.try_get(b"key000700 is absent").unwrap(), None);
         let waited = (
@@ -69,8 +69,12 @@ fn a_cold_try_is_postponed_until_a_read_has_waited() {
     // The marker of a large value is cached, and the value is not.
     snapshot.tables().row(&key(5_000), Disk::Wait).unwrap();
     close_files(&engine);
-    assert!(engine.try_get(&key(5_000)).unwrap_err().is_postponed());
-    assert!(all(engine.try_scan(&key(5_000), b"")).unwrap_err().is_postponed());
+    assert!(engine.try_get(&key(5_000)).unwrap_err().is_would_block());
+    assert!(
+        all(engine.try_scan(&key(5_000), b""))
+            .unwrap_err()
+            .is_would_block()
+    );
 }
 
 #[test]
@@ -87,7 +91,7 @@ fn a_damaged_block_is_reported_by_the_read_that_waits() {
     let mut bytes = fs::read(&table).unwrap();
     bytes[100] ^= 1;
     fs::write(&table, bytes).unwrap();
-    assert!(engine.try_get(&key(0)).unwrap_err().is_postponed());
+    assert!(engine.try_get(&key(0)).unwrap_err().is_would_block());
     for error in [
         engine.get(&key(0)).unwrap_err(),
         all(engine.scan(b"", b"")).unwrap_err(),
@@ -229,7 +233,7 @@ fn deletes_postpone_a_scan_and_are_merged_away_when_scans_keep_meeting_them() {
         .write(batch((0..last).filter(|n| n % 10 > 0), |_| None))
         .unwrap();
     assert_eq!(engine.scan(b"", b"").count(), left);
-    assert!(all(engine.try_scan(b"", b"")).unwrap_err().is_postponed());
+    assert!(all(engine.try_scan(b"", b"")).unwrap_err().is_would_block());
     assert_eq!(compactor.purge_deletes().unwrap(), Step::Nothing);
     assert!((0..60).all(|_| engine.scan(b"", b"").count() == left));
     if compactor.purge_deletes().unwrap() == Step::Nothing {

@@ -100,7 +100,7 @@ impl<T: Cached> Blocks<T> {
     fn read(&self, at: usize, file: &TableFile, disk: Disk) -> Result<T, EngineError> {
         let Some(block) = file.read(self.handle(at), T::TYPE, disk)? else {
             self.cache.postponed.fetch_add(1, Relaxed);
-            return Err(EngineError::postponed());
+            return Err(EngineError::would_block());
         };
         self.cache.misses.fetch_add(1, Relaxed);
         let after = at

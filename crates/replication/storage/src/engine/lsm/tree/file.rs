@@ -19,7 +19,7 @@ const QUICK_BYTES_MAX: u32 = 128 << 10;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Disk {
     Wait,
-    /// Fail with `EngineError::postponed` instead of waiting.
+    /// Fail with `EngineError::would_block` instead of waiting.
     Avoid,
 }
 
