@@ -1,5 +1,6 @@
 //! The methods of [`Client`] for strings and keys, and for resolving writes with an unknown outcome.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
@@ -347,17 +348,18 @@ async fn all<T: Send + 'static>(
         running.spawn(async move { (at, write.await) });
     }
     let (mut answers, mut failed) = (Vec::new(), Vec::new());
-    let wanted = running.len();
+    let mut unfinished: BTreeSet<usize> = (0..running.len()).collect();
     while let Some(ended) = running.join_next().await {
-        match ended {
-            Ok((_, Ok(answer))) => answers.push(answer),
-            Ok((at, Err(error))) => failed.push((at, error)),
-            Err(_) => {
-                let unknown = |reason| Error::Unknown { reason, write: None };
-                failed.push((wanted, stopped(unknown)));
-            }
+        // A task that was cancelled does not say which write it ran.
+        let Ok((at, result)) = ended else { continue };
+        unfinished.remove(&at);
+        match result {
+            Ok(answer) => answers.push(answer),
+            Err(error) => failed.push((at, error)),
         }
     }
+    let unknown = |reason| Error::Unknown { reason, write: None };
+    failed.extend(unfinished.into_iter().map(|at| (at, stopped(unknown))));
     failed.sort_by_key(|(at, _)| *at);
     if failed.is_empty() {
         Ok(answers)
@@ -369,4 +371,21 @@ async fn all<T: Send + 'static>(
 /// The error of a task that was ended by the runtime.
 fn stopped(kind: impl FnOnce(Reason) -> Error) -> Error {
     kind(Reason::Server("the client is shutting down".to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_write_whose_task_dies_is_reported_at_its_own_position() {
+        let writes = (0..3).map(|at| async move {
+            assert_ne!(at, 1, "this task dies");
+            Ok(())
+        });
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let failed = runtime.block_on(super::all(writes)).unwrap_err().failed;
+        assert!(
+            matches!(failed[..], [(1, super::Error::Unknown { .. })]),
+            "{failed:?}"
+        );
+    }
 }
