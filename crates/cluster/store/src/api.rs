@@ -22,6 +22,40 @@ impl RequestId {
     }
 }
 
+/// A part of the store that sends requests of its own. Each has a range of the ids above [`RequestId::DRIVER_MAX`], by which
+/// an outcome finds its way back.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Requester {
+    ControllerClient,
+    Collector,
+    InDoubt,
+    Coordinator,
+    FollowerReads,
+    Users,
+}
+
+impl Requester {
+    const ALL: [Self; 6] = [
+        Self::ControllerClient,
+        Self::Collector,
+        Self::InDoubt,
+        Self::Coordinator,
+        Self::FollowerReads,
+        Self::Users,
+    ];
+    const IDS_EACH: u64 = 1 << 29;
+
+    /// The id, and the stream, of this part's `nth` request. Ids repeat only long after their requests have ended.
+    pub(crate) fn id(self, nth: u64) -> RequestId {
+        RequestId(RequestId::DRIVER_MAX.0 + 1 + self as u64 * Self::IDS_EACH + nth % Self::IDS_EACH)
+    }
+
+    /// The sender of one of the store's own requests.
+    pub(crate) fn of(id: RequestId) -> Self {
+        Self::ALL[((id.0 - Self::ALL[0].id(0).0) / Self::IDS_EACH) as usize]
+    }
+}
+
 /// The shard that a request is for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Target {

@@ -20,7 +20,7 @@ use quorate_proto::{
 use quorate_storage::StoreId;
 use quorate_storage::engine::{EngineError, View};
 
-use crate::api::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode, Target};
+use crate::api::{ClientOutcome, ClientRequest, ReadFrom, RequestId, Requester, RouteMode, Target};
 use crate::host::Host;
 use crate::host::durability::Next;
 use crate::model::rsm::CONTROLLER;
@@ -33,8 +33,6 @@ const LEASE_US: u64 = 1_000_000;
 const ASK_EVERY_US: u64 = LEASE_US / 4;
 /// How long commands wait for a lease: longer than an election, and shorter than the usual client timeouts.
 const DOUBT_US: u64 = 1_500_000;
-/// The id of the request that asks the controller for newer users.
-pub(crate) const QUESTION: RequestId = RequestId(u64::MAX);
 
 /// Whether a store's copy of the users is fresh enough to check permissions against.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -450,9 +448,10 @@ impl UserCopy {
             return Ok(None);
         }
         self.question_us = Some(now_us);
+        let id = Requester::Users.id(0);
         Ok(Some(ClientRequest {
-            id: QUESTION,
-            stream: QUESTION.0,
+            id,
+            stream: id.0,
             target: Target::Shard(CONTROLLER),
             body: ForwardBody::Read(Query::Control(ControlQuery::Users {
                 has: self.users.edition,

@@ -12,7 +12,7 @@ use quorate_proto::{
     decode_registered,
 };
 
-use crate::api::{ClientOutcome, ClientRequest, ReadFrom, Refusal, RequestId, RouteMode, Target};
+use crate::api::{ClientOutcome, ClientRequest, ReadFrom, Refusal, RequestId, Requester, RouteMode, Target};
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::pending_actions::Purpose;
@@ -26,8 +26,6 @@ use crate::time::Times;
 const ATTEMPT_MS: u32 = 2_000;
 /// Ticks between periodic registrations. The answer brings the current addresses of the other stores.
 const REGISTER_TICKS: u64 = 600;
-/// The request id and stream of the first command. Requests from the driver use lower ids.
-const FIRST_ATTEMPT: u64 = RequestId::DRIVER_MAX.0 + 1;
 
 /// A command that the controller has not answered.
 #[derive(Debug)]
@@ -77,7 +75,7 @@ impl ControllerClient {
         times: Times,
         (command, purpose): (ControlCommand, Purpose),
     ) -> Option<ClientRequest> {
-        let id = FIRST_ATTEMPT + self.count;
+        let id = Requester::ControllerClient.id(self.count).0;
         self.count += 1;
         let sent = SentCommand {
             command,

@@ -19,14 +19,11 @@ use quorate_proto::ordered::{
 };
 use quorate_proto::{Answer, ForwardBody, Query, SafePointCommand, TIMESTAMP_COUNT_BITS};
 
-use crate::api::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode, Target};
+use crate::api::{ClientOutcome, ClientRequest, ReadFrom, Requester, RouteMode, Target};
 use crate::counters::Counters;
 use crate::io::StoreOptions;
 use crate::model::rsm::CONTROLLER;
 
-/// The id of the collector's request; only one is in flight at a time. Commands to the controller use lower ids, and
-/// read index requests higher ones.
-pub(crate) const REQUEST: RequestId = RequestId(u64::MAX - (1 << 31));
 const TIMEOUT_MS: u32 = 2_000;
 const LOCKS_PER_SCAN: u32 = 256;
 /// The most passes within one retention period. Limited because each pass reads all keys.
@@ -212,9 +209,10 @@ impl Collector {
             _ => Target::of_ordered(&body),
         };
         self.is_under_way = true;
+        let id = Requester::Collector.id(0);
         Some(ClientRequest {
-            id: REQUEST,
-            stream: REQUEST.0,
+            id,
+            stream: id.0,
             target,
             body,
             session: None,

@@ -8,7 +8,6 @@
 //! the leader changes, or the shard is split. So no read waits here until its deadline.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
 
 use quorate_model_common::Budgeted;
 use quorate_model_common::counts::KeyCounts;
@@ -19,7 +18,7 @@ use quorate_storage::engine::EngineError;
 
 use super::parts::Parts;
 use super::read_queue::{ReadQueue, Reader};
-use crate::api::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode, Target};
+use crate::api::{ClientOutcome, ClientRequest, ReadFrom, RequestId, Requester, RouteMode, Target};
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::model::{self, Served};
@@ -28,9 +27,6 @@ use crate::pending::waiters::FollowerRead;
 use crate::replica::Replica;
 use crate::shards::Shards;
 use crate::time::Times;
-
-/// The ids of the requests for a read index. They are used in turn.
-pub(super) const REQUESTS: Range<u64> = u64::MAX - (1 << 30)..u64::MAX;
 
 /// Ticks after which reads go to the leader, because their request was lost or the replica lags.
 const PATIENCE_TICKS: u64 = 3;
@@ -100,7 +96,7 @@ impl FollowerReads {
         }
         let ask = |(shard, reads)| {
             self.requests_sent += 1;
-            let id = RequestId(REQUESTS.start + self.requests_sent % (REQUESTS.end - REQUESTS.start));
+            let id = Requester::FollowerReads.id(self.requests_sent);
             self.asked.insert(id, shard);
             self.waiting.entry(shard).or_default().push_back(Batch {
                 request: id,

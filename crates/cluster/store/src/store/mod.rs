@@ -19,14 +19,14 @@
 //! | `parts` | what these two borrow from the store |
 //! | `rounds` | takes the requests that a sequencer releases, and has the driver run scripts |
 //! | `jobs` | takes what other threads have done |
-//! | `prepared`, `inquiries` | ask the coordinator about batches that stay prepared |
+//! | `in_doubt` | asks the coordinator about batches that stay prepared |
 //! | `coordinate` | drives the coordinator of transactions over shards |
 //! | `limited_reads` | defers reads whose answers are too long for their client |
 //! | `listeners` | tells publish/subscribe of the replicas and requests here, and withholds answers for it |
 //! | `turn` | sends and stores what the consensus cores ask for |
 //! | `apply`, `apply_line` | apply committed entries within the budget of a turn, then answer |
 //! | `tick` | does what is due as time passes |
-//! | `sleep`, `naps` | let idle shards sleep, and wake them |
+//! | `hibernation` | stops the ticks of idle shards, and wakes them |
 //! | `log_gc` | removes log entries that the engine has made durable |
 //! | `may_stop` | says whether all shards can do without a node |
 //! | `status`, `regions`, `under_replicated` | report to operators, routers and checks |
@@ -36,22 +36,20 @@ mod apply_line;
 mod coordinate;
 mod fast_path;
 mod follower_reads;
-mod inquiries;
+mod hibernation;
+mod in_doubt;
 mod jobs;
 mod lead;
 mod limited_reads;
 mod listeners;
 mod log_gc;
 mod may_stop;
-mod naps;
 mod open;
 mod parts;
 mod peers;
-mod prepared;
 mod read_queue;
 mod regions;
 mod rounds;
-mod sleep;
 mod status;
 mod telling;
 mod tick;
@@ -70,9 +68,8 @@ use quorate_raft::Buffers;
 use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
 
-use crate::api::{ClientOutcome, RequestId};
+use crate::api::{ClientOutcome, RequestId, Requester};
 use crate::control::Control;
-use crate::control::collector;
 use crate::control::orders::take_order;
 use crate::control::survey::Survey;
 use crate::error::StoreError;
@@ -85,7 +82,7 @@ use crate::membership::leaders::transfer_to;
 use crate::membership::lifecycle::{self, UnknownShards};
 use crate::membership::split::first_records_written;
 use crate::membership::split_checker::ids_for_split;
-use crate::model::coordinator::{self, Coordinator};
+use crate::model::coordinator::Coordinator;
 use crate::model::{Audience, Services};
 use crate::pending::waiting::Interruption;
 use crate::repair::{rebuild, recovery};
@@ -95,13 +92,13 @@ use crate::shards::Shards;
 use crate::snapshots::Snapshots;
 use crate::store::apply_line::ApplyLine;
 use crate::store::follower_reads::FollowerReads;
-use crate::store::inquiries::Inquiries;
-use crate::store::naps::Naps;
+use crate::store::hibernation::Hibernation;
+use crate::store::in_doubt::InDoubt;
 use crate::store::parts::Parts;
 use crate::store::read_queue::ReadQueue;
 use crate::store::telling::Telling;
 use crate::time::{SteadyClock, Times};
-use crate::users::{self, UserCopy};
+use crate::users::UserCopy;
 use crate::workers::division::FIRST_WORKER;
 use crate::workers::notes::{Note, Path};
 
@@ -112,7 +109,7 @@ pub struct Store {
     requests: Requests,
     follower_reads: FollowerReads,
     read_queue: ReadQueue,
-    inquiries: Inquiries,
+    in_doubt: InDoubt,
     snapshots: Snapshots,
     control: Control,
     coordinator: Coordinator,
@@ -122,7 +119,7 @@ pub struct Store {
     steady_clock: SteadyClock,
     survey: Survey,
     telling: Telling,
-    naps: Naps,
+    hibernation: Hibernation,
     to_apply: ApplyLine,
     /// Vectors that the cores reuse.
     buffers: Buffers,
@@ -262,7 +259,8 @@ impl Store {
                     if let Some(at) = self.shards.find(shard)
                         && !self.shards[at].owes_answers()
                     {
-                        self.wake(times, shard)?;
+                        self.hibernation
+                            .wake(&mut self.host, &mut self.shards, times, shard)?;
                         lifecycle::remove(&mut self.host, &mut self.shards, at, info)?;
                         self.snapshots.forget(&mut self.host, shard);
                         self.requests
@@ -341,54 +339,57 @@ impl Store {
         replies: Vec<(RequestId, ClientOutcome)>,
     ) -> Result<(), StoreError> {
         for reply in replies {
-            if follower_reads::REQUESTS.contains(&reply.0.0) {
-                self.follower_reads
-                    .take_read_index(&mut self.host, &mut self.shards, reply.0, &reply.1)?;
-                continue;
-            }
-            if coordinator::io::REQUESTS.contains(&reply.0.0) {
-                self.coordinator.answered(times, reply.0, &reply.1);
-                continue;
-            }
-            if reply.0 == collector::REQUEST {
-                if let Some(request) = self.control.collector.ended(&self.host.options, reply.1) {
-                    self.client(times, request)?;
+            let (host, shards) = (&mut self.host, &mut self.shards);
+            match Requester::of(reply.0) {
+                Requester::FollowerReads => self
+                    .follower_reads
+                    .take_read_index(host, shards, reply.0, &reply.1)?,
+                Requester::Coordinator => self.coordinator.answered(times, reply.0, &reply.1),
+                Requester::InDoubt => self.in_doubt.answered(host, shards, times, reply.0, &reply.1),
+                Requester::Collector => {
+                    if let Some(request) = self.control.collector.ended(&host.options, reply.1) {
+                        self.client(times, request)?;
+                    }
                 }
-                continue;
-            }
-            if inquiries::IDS.contains(&reply.0.0) {
-                self.take_decision(times, reply.0, &reply.1);
-                continue;
-            }
-            if reply.0 == users::QUESTION {
-                self.update_users(|store| {
-                    store
-                        .users
-                        .question_ended(&mut store.host, times.mono_us, &reply.1)
-                })?;
-                continue;
-            }
-            let (host, own) = (&mut self.host, self.requests.own_sessions());
-            let Some((purpose, answer)) =
-                self.control
-                    .client
-                    .attempt_ended(host, &self.shards, own, times, reply)
-            else {
-                continue;
-            };
-            match purpose {
-                Purpose::Driver(id) => host.out.replies.push((id, ClientOutcome::Done(answer))),
-                Purpose::Users(id) if host.worker().is_first() => {
-                    self.users
-                        .recorded(host, times.mono_us, (FIRST_WORKER, id), answer)?
+                Requester::Users => {
+                    self.update_users(|store| {
+                        store
+                            .users
+                            .question_ended(&mut store.host, times.mono_us, &reply.1)
+                    })?;
                 }
-                Purpose::Users(id) => host.team.tell(FIRST_WORKER, Note::UsersRecorded { id, answer }),
-                // A refused command is sent again if it is still due.
-                Purpose::Record => {}
-                Purpose::KeySpace(space) => self.control.key_spaces.answered(space, host.ticks()),
-                Purpose::Split(shard) => ids_for_split(host, &mut self.shards, times, shard, &answer)?,
-                Purpose::Registration => self.control.client.registration_answered(host, answer)?,
+                Requester::ControllerClient => self.take_controller_answer(times, reply)?,
             }
+        }
+        Ok(())
+    }
+
+    /// Hands the controller's answer to the part that sent the command.
+    fn take_controller_answer(
+        &mut self,
+        times: Times,
+        reply: (RequestId, ClientOutcome),
+    ) -> Result<(), StoreError> {
+        let (host, own) = (&mut self.host, self.requests.own_sessions());
+        let Some((purpose, answer)) =
+            self.control
+                .client
+                .attempt_ended(host, &self.shards, own, times, reply)
+        else {
+            return Ok(());
+        };
+        match purpose {
+            Purpose::Driver(id) => host.out.replies.push((id, ClientOutcome::Done(answer))),
+            Purpose::Users(id) if host.worker().is_first() => {
+                self.users
+                    .recorded(host, times.mono_us, (FIRST_WORKER, id), answer)?
+            }
+            Purpose::Users(id) => host.team.tell(FIRST_WORKER, Note::UsersRecorded { id, answer }),
+            // A refused command is sent again if it is still due.
+            Purpose::Record => {}
+            Purpose::KeySpace(space) => self.control.key_spaces.answered(space, host.ticks()),
+            Purpose::Split(shard) => ids_for_split(host, &mut self.shards, times, shard, &answer)?,
+            Purpose::Registration => self.control.client.registration_answered(host, answer)?,
         }
         Ok(())
     }

@@ -9,8 +9,8 @@ use quorate_storage::log::{LogOp, Recovered, RecoveredShard};
 
 use super::Store;
 use super::follower_reads::FollowerReads;
-use super::inquiries::Inquiries;
-use super::naps::Naps;
+use super::hibernation::Hibernation;
+use super::in_doubt::InDoubt;
 use super::telling::Telling;
 use crate::control::Control;
 use crate::control::survey::Survey;
@@ -130,11 +130,11 @@ impl Store {
                 steady_clock: SteadyClock::default(),
                 survey: Survey::default(),
                 telling: Telling::default(),
-                naps: Naps::default(),
+                hibernation: Hibernation::default(),
                 coordinator: Default::default(),
                 follower_reads: FollowerReads::default(),
                 read_queue: Default::default(),
-                inquiries: Inquiries::default(),
+                in_doubt: InDoubt::default(),
                 to_apply: Default::default(),
                 buffers: Buffers::new(),
             };

@@ -74,7 +74,7 @@ impl Store {
         self.host.out.sends.retain(|(to, _)| *to != store);
         self.host.peers.down(store);
         self.users.peer_down(store);
-        self.naps.peer_down(store);
+        self.hibernation.peer_down(store);
         self.requests.peer_down(&mut self.host, store);
         self.services.pubsub.peer_down(&mut self.host, store);
         for replica in self.shards.iter_mut() {
@@ -166,8 +166,14 @@ impl Store {
                 })?;
             }
             PeerMessage::Raft(envelope) => return self.step(times, from, envelope),
-            PeerMessage::CoalescedHeartbeat(coalesced_heartbeat) => {
-                return self.take_coalesced_heartbeat(times, from, &coalesced_heartbeat);
+            PeerMessage::CoalescedHeartbeat(heartbeat) => {
+                return self.hibernation.take_heartbeat(
+                    &mut self.host,
+                    &mut self.shards,
+                    times,
+                    from,
+                    &heartbeat,
+                );
             }
             PeerMessage::Request(request) => return self.forwarded(times, from, request, None),
             PeerMessage::LimitedRead { bytes_max, request } => {
@@ -279,7 +285,8 @@ impl Store {
             MessageBody::Vote { .. } | MessageBody::PreVote { .. }
         ) {
             // The answer depends on how long the leader has been silent.
-            self.wake(times, envelope.shard)?;
+            self.hibernation
+                .wake(&mut self.host, &mut self.shards, times, envelope.shard)?;
         }
         let replica = &mut self.shards[at];
         let message = envelope.message;

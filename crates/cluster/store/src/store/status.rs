@@ -369,3 +369,41 @@ impl Store {
         rows(&*self.host.engine, of.sessions).map(Some)
     }
 }
+
+/// The locks of cross-shard batches.
+impl Store {
+    /// How many slots are locked in the shards that are led here.
+    #[must_use]
+    pub fn held_slots(&self) -> u32 {
+        self.shards.awake().map(|replica| locks(replica).0).sum()
+    }
+
+    /// The age of the oldest lock, rounded down to ticks.
+    #[must_use]
+    pub fn longest_hold_ms(&self) -> u64 {
+        let each = self.shards.awake().map(|replica| self.held_ms(replica));
+        each.max().unwrap_or(0)
+    }
+
+    fn held_ms(&self, replica: &Replica) -> u64 {
+        locks(replica).1.saturating_sub(1) * self.host.options.tick_us / 1000
+    }
+
+    /// How many replicas here have the row of a prepared batch, or cannot read it. The simulator checks that none is left.
+    #[must_use]
+    pub fn prepared_batches(&self) -> usize {
+        let rows = self
+            .shards
+            .iter()
+            .map(|replica| model::prepared::load(&*self.host.engine, replica.descriptor()));
+        rows.filter(|row| !matches!(row, Ok(None))).count()
+    }
+}
+
+/// How many of a replica's slots are locked, and for how many ticks they have been.
+fn locks(replica: &Replica) -> (u32, u64) {
+    let locks = replica.model.locks();
+    locks
+        .and_then(|locks| locks.held(replica.descriptor()))
+        .unwrap_or_default()
+}

@@ -24,7 +24,9 @@ impl Store {
         self.host.process.begin_tick();
         self.host.allowance.renew();
         let now_ms = self.steady_clock.now_ms(times);
-        self.sleep_tick(times, now_ms)?;
+        self.hibernation
+            .tick(&mut self.host, &mut self.shards, times, now_ms)?;
+        self.visit_hibernating();
         for nth in 0..self.shards.awake_places().len() {
             let at = self.shards.awake_places()[nth];
             self.tick_core(times, at)?;
@@ -80,11 +82,23 @@ impl Store {
         for request in asked_again.into_iter().chain(question).chain(collection) {
             self.client(times, request)?;
         }
-        self.ask_for_decisions(times)?;
+        for request in self.in_doubt.tick(&self.host, &self.shards) {
+            self.client(times, request)?;
+        }
         self.with_pubsub(times, |pubsub, host, here| pubsub.tick(host, here));
         self.host.process.end_tick(times.mono_us);
         self.bound_replay();
         Ok(())
+    }
+
+    /// Compacts the logs of a few hibernating replicas, and repeats their reports to the stores that do not hold them.
+    fn visit_hibernating(&mut self) {
+        let (ticks, steps) = (self.host.ticks(), self.shards.visit_steps());
+        for at in Vec::from_iter(self.shards.visit_hibernating(ticks).map(Replica::at)) {
+            self.shards[at].count_idle(&self.host, steps);
+            self.collect_log(at);
+            self.shards.repeat_report(&mut self.host, at, steps);
+        }
     }
 
     /// What the first worker does for the whole store. Returns its question about the users, if it has one.

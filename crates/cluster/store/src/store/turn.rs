@@ -56,8 +56,10 @@ impl Store {
                     })
                     .transpose()?;
             }
-            if self.shards[at].is_asleep() {
-                self.wake_if_disturbed(times, at)?;
+            if self.shards[at].is_asleep() && !self.shards[at].is_undisturbed() {
+                let shard = self.shards[at].descriptor().shard;
+                self.hibernation
+                    .wake(&mut self.host, &mut self.shards, times, shard)?;
             }
         }
         self.host.turn.reuse_list(turn);

@@ -329,8 +329,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "C8: a prepared shard stays locked if its coordinator dies before the decision",
         suite: "batches",
         check: "a command has the reply that the scene expects",
-        file: "crates/cluster/store/src/store/prepared.rs",
-        original: "&& `!self.host.is_stopping()`",
+        file: "crates/cluster/store/src/store/in_doubt.rs",
+        original: "&& `!host.is_stopping()`",
         replacement: "false",
     },
 ];

@@ -1,7 +1,6 @@
 //! What the coordinator knows of its store, and what it wants the store to do.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use quorate_model_redis::KeyCounts;
 use quorate_proto::{BatchId, Finish, ForwardBody, Op, Outcome};
@@ -9,14 +8,11 @@ use quorate_request::Address;
 use quorate_storage::ShardId;
 
 use super::pass::Pass;
-use crate::api::{ClientRequest, ReadFrom, RequestId, RouteMode, Target};
+use crate::api::{ClientRequest, ReadFrom, RequestId, Requester, RouteMode, Target};
 use crate::model::redis::pubsub::PubSub;
 use crate::pending::waiters::Waiter;
 use crate::pending::waiting::Timeouts;
 use crate::time::Times;
-
-/// The ids of its requests, and their streams.
-pub(crate) const REQUESTS: Range<u64> = u64::MAX - (3 << 29)..u64::MAX - (1 << 30);
 
 /// The time for a request that no batch waits for.
 pub(super) const BACKGROUND_MS: u32 = 1_000;
@@ -76,7 +72,7 @@ pub(super) struct Outbox {
 impl Outbox {
     pub(super) fn ask(&mut self, slot: u16, body: ForwardBody, timeout_ms: u32, purpose: Purpose) {
         self.sent += 1;
-        let id = RequestId(REQUESTS.start + self.sent % (REQUESTS.end - REQUESTS.start));
+        let id = Requester::Coordinator.id(self.sent);
         self.asked.insert(id, (slot, purpose));
         self.output.requests.push(ClientRequest {
             id,

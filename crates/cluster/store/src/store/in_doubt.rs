@@ -1,0 +1,80 @@
+//! The termination protocol of two-phase commit (rules C).
+//!
+//! A shard that has prepared a cross-shard batch keeps its slots locked until the coordinator sends `Finish`. That message can
+//! be lost with a connection or a leader. So the worker asks the coordinator about each batch that has been prepared for a
+//! whole tick, and proposes the `Finish` itself.
+
+use std::collections::BTreeMap;
+
+use quorate_proto::{Answer, BatchId, Finish, ForwardBody, Op, Query};
+use quorate_request::COORDINATOR_SLOT;
+
+use crate::api::{ClientOutcome, ClientRequest, ReadFrom, RequestId, Requester, RouteMode, Target};
+use crate::host::Host;
+use crate::replica::Replica;
+use crate::shards::Shards;
+use crate::time::Times;
+
+/// Requests follow a change of the coordinator's leader by themselves, so this only matters if a message is lost.
+const TIMEOUT_MS: u32 = 2_000;
+
+/// The questions that are in flight. One question serves all shards of the worker that have prepared the batch.
+#[derive(Default)]
+pub(super) struct InDoubt {
+    count: u64,
+    asked: BTreeMap<RequestId, BatchId>,
+}
+
+impl InDoubt {
+    /// Returns the questions to send in this tick.
+    pub(super) fn tick(&mut self, host: &Host, shards: &Shards) -> Vec<ClientRequest> {
+        let mut questions = Vec::new();
+        for batch in shards.awake().filter_map(in_doubt) {
+            if !self.asked.values().any(|asked| *asked == batch) && !host.is_stopping() {
+                self.count += 1;
+                let id = Requester::InDoubt.id(self.count);
+                self.asked.insert(id, batch);
+                questions.push(ClientRequest {
+                    id,
+                    stream: id.0,
+                    target: Target::Slot(COORDINATOR_SLOT),
+                    body: ForwardBody::Read(Query::Decision(batch)),
+                    session: None,
+                    mode: RouteMode::Proxy,
+                    read_from: ReadFrom::Leader,
+                    timeout_ms: TIMEOUT_MS,
+                });
+            }
+        }
+        questions
+    }
+
+    /// Commits or aborts the batch as the coordinator has decided. Without a decision, the next tick asks again.
+    pub(super) fn answered(
+        &mut self,
+        host: &mut Host,
+        shards: &mut Shards,
+        times: Times,
+        id: RequestId,
+        outcome: &ClientOutcome,
+    ) {
+        let (Some(batch), ClientOutcome::Done(Answer::Int(decision))) = (self.asked.remove(&id), outcome)
+        else {
+            return;
+        };
+        for replica in shards.awake_mut() {
+            if replica.serves() && in_doubt(replica) == Some(batch) {
+                let finish = Finish {
+                    at: replica.descriptor().span.start().clone(),
+                    batch,
+                    commits: *decision == 1,
+                };
+                replica.take_sweep(host, times, Op::Finish(Box::new(finish)));
+            }
+        }
+    }
+}
+
+fn in_doubt(replica: &Replica) -> Option<BatchId> {
+    replica.model.locks()?.in_doubt()
+}
