@@ -1,4 +1,9 @@
-//! A batch on its way: it holds and runs in turns until nothing is missing, and then commits in two phases.
+//! The state machine of one cross-shard batch.
+//!
+//! A script's keys are not all known in advance. So the batch alternates between locking slots, which also fetches
+//! their rows, and a *pass*, which executes its transactions on the rows fetched so far. Once no transaction misses a
+//! row, the batch commits in two phases. Transactions that need too many passes or too much data are moved to a later
+//! batch, or refused.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,45 +20,45 @@ use super::read_ahead::ReadAhead;
 use crate::api::{ClientOutcome, Refusal};
 use crate::time::Times;
 
-/// After so many passes the transactions that have run wait for the others no longer.
+/// After this many passes, the transactions that have completed commit without waiting for the others.
 const SHARED_PASSES_MAX: u32 = 8;
 
-/// A batch that has run for so long keeps only the transactions that its last pass has come to.
+/// A batch that has run for this long keeps only the transactions that its last pass reached.
 const RUNNING_US_MAX: u64 = 40_000;
 
 const PASSES_MAX: u32 = 1024;
 const TOO_MANY_PASSES: &str = "ERR the transaction over slots has more than 1024 reads that each depend on the one before; it has changed nothing";
 
 const FETCHED_BYTES_MAX: usize = 256 << 20;
-/// Pages count apart, because each member of a sorted set comes with a whole leaf.
+/// Tree pages have a separate limit, because each member of a sorted set is fetched with its whole leaf.
 const FETCHED_PAGE_BYTES_MAX: usize = 1 << 30;
 const READS_TOO_MUCH: &str = "ERR the transaction over slots reads more than 256 MiB; it has changed nothing";
 
-/// SCRIPT KILL spares a batch that is younger, so that it hits none of the quick scripts of other clients.
+/// SCRIPT KILL spares a batch younger than this, so that it does not hit other clients' quick scripts.
 const KILLED_FROM_US: u64 = 100_000;
 const KILLED: &str = "ERR Script killed by user with SCRIPT KILL; it has changed nothing";
 
-/// How often the time that a shard has for an answer is doubled, once for each batch that has failed.
+/// The lock timeout doubles for each failed batch of a transaction, at most this many times.
 const DOUBLINGS_MAX: u32 = 3;
 
-/// That time grows with the keys, or a busy shard would never be in time for a large MSET.
+/// The lock timeout grows with the number of keys, or a busy shard would never be in time for a large MSET.
 const KEYS_PER_MS: usize = 4;
 const KEYS_MS_MAX: usize = 3_000;
 
 pub(super) struct Batch {
     pub(super) id: BatchId,
-    /// The first ones are those that the draft has.
+    /// The transactions, in order. Those that the executor has completed come first.
     pub(super) members: Vec<Member>,
-    /// Empty while a pass has it.
+    /// Holds the fetched rows and the results so far. Moved into the pass while one runs.
     pub(super) draft: Box<BatchExecutor>,
     participants: Participants,
     phase: Phase,
-    /// When its first pass began, by the monotonic clock.
+    /// When the first pass began, by the monotonic clock.
     began_us: Option<u64>,
-    /// When the Holds that it waits for were sent. It sends no others until all are answered.
+    /// When the outstanding `LockSlots` requests were sent. No others are sent until all are answered.
     asked_us: u64,
     passes: u32,
-    /// Whether it will still take the transactions that come while it waits for its first holds.
+    /// Whether the batch will still admit the transactions that arrive while it waits for its first locks.
     is_open: bool,
     is_killed: bool,
     failure: Option<End>,
@@ -63,10 +68,10 @@ enum Phase {
     Holding,
     Running {
         signals: Signals,
-        /// Whether it had missed a row at the last tick.
+        /// Whether the pass had already missed a row at the last tick.
         had_missed: bool,
     },
-    /// With a slot of each written shard.
+    /// Prepare and Release are sent. Holds one slot of each written shard.
     Voting(Vec<u16>),
     /// Decide is proposed, so only the log can end the batch.
     Deciding(Vec<u16>),
@@ -76,11 +81,11 @@ enum Phase {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {
     Committed,
-    /// Its members are better off in another one.
+    /// Aborted without a failure. The remaining transactions run in another batch.
     Dropped,
-    /// A shard has refused it.
+    /// A shard refused a lock or voted no, or Raft refused the decision.
     Refused,
-    /// The shard with this slot has not answered.
+    /// The shard with this slot did not answer in time.
     Silent(u16),
 }
 
@@ -109,7 +114,7 @@ impl Batch {
         matches!(self.phase, Phase::Deciding(_))
     }
 
-    /// Goes on as far as it can.
+    /// Advances the batch until it must wait. Returns how it ended, if it has.
     pub(super) fn step(
         &mut self,
         around: &Surroundings<'_>,
@@ -123,7 +128,7 @@ impl Batch {
                     decisions.finish(self.id, written.clone(), out);
                     return Some(End::Committed);
                 }
-                // The core has not taken the entry.
+                // Raft did not accept the Decide entry.
                 Phase::Deciding(_) => return Some(End::Refused),
                 _ if self.failure.is_some() => return self.failure,
                 _ if self.has_lost_members() => return Some(End::Dropped),
@@ -141,13 +146,13 @@ impl Batch {
         }
     }
 
-    /// Whether nobody waits for it, or it has the effects of a transaction that was refused as late.
+    /// Whether no client waits for the batch, or it contains the effects of a transaction that has already timed out.
     fn has_lost_members(&self) -> bool {
         self.members.iter().all(Member::is_answered)
             || self.members[..self.draft.count()].iter().any(Member::is_answered)
     }
 
-    /// Takes the next step once all holds are answered.
+    /// Once all lock requests are answered: asks for votes, fetches more rows, or begins a pass.
     fn go_on(
         &mut self,
         around: &Surroundings<'_>,
@@ -191,14 +196,14 @@ impl Batch {
             self.members[ran].waits_for = Some((around.shard_of)(need.slot()));
             self.cut(ran, queue);
         } else if std::mem::take(&mut self.is_open) {
-            // The first holds have waited for the last batch to finish, whose clients are back by now.
+            // The first locks had to wait for the previous batch, whose clients have sent new transactions by now.
             queue.admit(around, &mut self.members, out);
         } else {
             self.begin_pass(around, out);
         }
     }
 
-    /// Leaves all but so many members to another batch.
+    /// Keeps the first `kept` transactions and returns the rest to the queue.
     fn cut(&mut self, kept: usize, queue: &mut Queue) {
         queue.put_back(self.members.split_off(kept));
     }
@@ -208,7 +213,7 @@ impl Batch {
         self.members[self.draft.count()].needs.clear();
     }
 
-    /// Asks for what the members lack, except from silent shards.
+    /// Locks and fetches the rows that the transactions lack, except from unresponsive shards.
     fn fetch(&mut self, around: &Surroundings<'_>, queue: &Queue, ahead: &mut ReadAhead, out: &mut Outbox) {
         for member in &mut self.members {
             member.divide_needs(around);
@@ -227,7 +232,7 @@ impl Batch {
         }
     }
 
-    /// The time that a shard has for a LockSlots.
+    /// How long a shard may take to answer a `LockSlots`.
     fn patience_ms(&self, around: &Surroundings<'_>) -> u32 {
         let failures = self.members.iter().map(|member| member.failures).max();
         let keys: usize = self
@@ -285,19 +290,20 @@ impl Batch {
             .iter_mut()
             .zip(needs)
             .for_each(|(member, needs)| member.needs = needs);
-        // The run that was cut off may not have counted.
+        // The killed script's run may have been discarded, so it is refused explicitly.
         if std::mem::take(&mut self.is_killed) {
             self.kill_next();
         }
     }
 
-    /// Takes the outcome of a LockSlots for these slots, or for all.
+    /// Handles the response to a `LockSlots` for `slots`. `None` means all slots of the shard.
     pub(super) fn held(&mut self, times: Times, slot: u16, slots: Option<&[u16]>, outcome: &ClientOutcome) {
         let ClientOutcome::Done(answer) = outcome else {
             return self.fail(End::Silent(slot));
         };
         if *answer == Answer::Error(CommandError::Internal) {
-            // O4: the shard cannot tell whose rows it has panicked at, so each transaction is tried in a batch of its own.
+            // O4: the shard cannot tell which transaction's rows made it panic, so each is retried in a batch of its
+            // own.
             let is_alone = self.members.len() == 1;
             for member in &mut self.members {
                 (member.is_alone, member.has_panicked) = (true, is_alone);
@@ -306,7 +312,7 @@ impl Batch {
         }
         let timed = TimedLockedSlots::of(answer)
             .map(|TimedLockedSlots { held, wall_ms }| (held, wall_ms, self.asked_us));
-        // In earlier versions of the cluster a leader does not report its clock, and this node's stands for it.
+        // In earlier cluster versions a leader does not report its clock, so this node's clock is used instead.
         let timed = timed.or_else(|| Some((LockedSlots::of(answer)?, times.wall_ms, times.mono_us)));
         let Some((held, wall_ms, asked_us)) = timed.filter(|(held, ..)| self.participants.join(held)) else {
             return self.fail(End::Refused);
@@ -320,7 +326,7 @@ impl Batch {
         self.draft.fetched.add(slots, held, clock);
     }
 
-    /// Takes the outcome of a Prepare or a Release.
+    /// Handles a vote: the response to a Prepare or a Release.
     pub(super) fn voted(&mut self, slot: u16, outcome: &ClientOutcome, out: &mut Outbox) {
         match (outcome, self.participants.of(slot)) {
             (ClientOutcome::Done(Answer::Ok), _) => self.participants.succeeded(slot),
@@ -348,7 +354,7 @@ impl Batch {
         self.failure.get_or_insert(end);
     }
 
-    /// Answers SCRIPT KILL.
+    /// Handles SCRIPT KILL. Returns whether a script is killed.
     pub(super) fn kill_script(&mut self, now_us: u64) -> bool {
         let is_old = self.has_run_for(KILLED_FROM_US, now_us);
         if !matches!(self.phase, Phase::Running { .. }) {
@@ -361,7 +367,7 @@ impl Batch {
         self.is_killed
     }
 
-    /// Between two passes. Returns whether the next transaction has a script.
+    /// Between two passes, refuses the next transaction if it has a script. Returns whether it did.
     fn kill_next(&mut self) -> bool {
         let next = self.members.get(self.draft.count());
         let has_script = next.is_some_and(|next| next.transaction.has_script());
@@ -381,7 +387,7 @@ impl Batch {
         if self.is_deciding() {
             return;
         }
-        // A script may loop for ever on a wrong guess.
+        // A script that missed a row runs on a guessed value, and may loop for ever on it.
         if let Phase::Running { signals, had_missed } = &mut self.phase
             && std::mem::replace(had_missed, signals.has_missed.load(Ordering::Relaxed))
         {
@@ -390,7 +396,7 @@ impl Batch {
         self.participants.tick(around.times.mono_us, out);
     }
 
-    /// C11: only here does a result leave the batch.
+    /// Replies to the clients of a committed batch. No result leaves the batch anywhere else (C11).
     pub(super) fn reply(mut self, out: &mut Outbox) {
         assert_eq!(
             self.members.len(),
@@ -406,7 +412,7 @@ impl Batch {
         }
     }
 
-    /// Ends a batch that is not decided and never will be. Returns its members.
+    /// Aborts an undecided batch. Returns its transactions.
     pub(super) fn abort(self, out: &mut Outbox) -> Vec<Member> {
         self.stop_pass();
         self.participants.abort(out);

@@ -1,4 +1,8 @@
-//! The coordinator's replicated state: a row for each committed batch that a shard may not have finished.
+//! The commit log of the two-phase commit, which is the coordinator's only replicated state.
+//!
+//! A `Decide` entry writes a row for a committed batch. The leader sends `Finish` to each written shard until all have
+//! acknowledged it, and a later `Decide` then deletes the row. A new leader reads the remaining rows and resumes.
+//! Aborts are not recorded.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +34,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, space: Space, decide: &Decide) {
     }
 }
 
-/// All of them, each with a slot of every shard that it writes.
+/// Reads all recorded decisions, each with one slot of every shard that its batch writes.
 pub(crate) fn kept((view, space): (&dyn View, Space)) -> Result<BTreeMap<BatchId, Vec<u16>>, EngineError> {
     let (start, end) = control_range(space);
     let mut all = BTreeMap::new();
@@ -59,25 +63,26 @@ pub(crate) fn kept((view, space): (&dyn View, Space)) -> Result<BTreeMap<BatchId
     Ok(all)
 }
 
-/// A leader's way from a decision to its removal (C9).
+/// Tracks each decision at the leader, from its commit until its row is deleted (C9).
 #[derive(Default)]
 pub(super) struct Decisions {
-    /// Whether those of earlier leaders were read.
+    /// Whether the decisions of earlier leaders have been read.
     pub(super) are_loaded: bool,
     loading: Search<BTreeMap<BatchId, Vec<u16>>>,
-    /// Those that have a row in the applied state, once they are loaded.
+    /// The batches that have a row in the applied state. Valid once `are_loaded` is set.
     kept: BTreeSet<BatchId>,
-    /// With a slot of each shard that has not answered Finish.
+    /// Committed batches, each with one slot of every shard that has not acknowledged Finish.
     unfinished: BTreeMap<BatchId, Vec<u16>>,
     /// The shards that are to get Finish again at the next tick.
     failed: Vec<(BatchId, u16)>,
     finished: Vec<BatchId>,
-    /// Their removal is proposed, which the core may have refused.
+    /// Batches whose rows are proposed for deletion. Raft may have refused the proposal.
     forgetting: Vec<BatchId>,
 }
 
 impl Decisions {
-    /// Reads the decisions of earlier leaders, all of which are applied. The rows of forgotten ones make that long.
+    /// Reads the decisions of earlier leaders, all of which are applied. Tombstones of deleted decisions can make the
+    /// scan slow.
     pub(super) fn load(
         &mut self,
         searcher: &mut impl Searcher,
@@ -96,7 +101,7 @@ impl Decisions {
         Ok(())
     }
 
-    /// Follows the rows.
+    /// Updates `kept` for an applied Decide.
     pub(super) fn applied(&mut self, decide: &Decide) {
         if self.are_loaded {
             self.kept.extend(decide.commits.iter().map(|(batch, _)| batch));
@@ -111,7 +116,7 @@ impl Decisions {
         self.kept.contains(&batch)
     }
 
-    /// All that was proposed is applied.
+    /// Called when the whole log is applied. Deletions that did not take effect are queued again.
     pub(super) fn catch_up(&mut self) {
         self.finished.extend(
             self.forgetting
@@ -120,7 +125,8 @@ impl Decisions {
         );
     }
 
-    /// `publications` are those of the batch that is committed.
+    /// Proposes a Decide that commits a batch, if given, and deletes finished decisions. `publications` are the batch's
+    /// messages.
     pub(super) fn propose(
         &mut self,
         commits: Option<(BatchId, Vec<u16>)>,
@@ -139,7 +145,7 @@ impl Decisions {
         }
     }
 
-    /// Tells the shards of a batch that is committed.
+    /// Sends Finish to the shards that a committed batch writes.
     pub(super) fn finish(&mut self, batch: BatchId, slots: Vec<u16>, out: &mut Outbox) {
         assert!(!slots.is_empty(), "{batch:?} is decided and writes nothing");
         slots.iter().for_each(|slot| out.commit(batch, *slot));

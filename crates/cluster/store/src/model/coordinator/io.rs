@@ -1,4 +1,5 @@
-//! What the coordinator knows of its store, and what it wants the store to do.
+//! The coordinator's inputs and outputs. It does no I/O itself: the store passes in its state and carries out the
+//! output.
 
 use std::collections::BTreeMap;
 
@@ -14,10 +15,10 @@ use crate::pending::waiters::Waiter;
 use crate::pending::waiting::Timeouts;
 use crate::time::Times;
 
-/// The time for a request that no batch waits for.
+/// The timeout of a request that no batch waits for.
 pub(super) const BACKGROUND_MS: u32 = 1_000;
 
-/// The store of the replica that leads.
+/// What the coordinator needs to know about its store and replica during a step.
 pub(crate) struct Surroundings<'a> {
     pub(crate) times: Times,
     pub(crate) timeouts: Timeouts,
@@ -30,7 +31,8 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) is_handing_over: bool,
     /// The shard of a slot, as far as the store knows.
     pub(crate) shard_of: &'a dyn Fn(u16) -> ShardId,
-    /// For a shard that is known to have no leader: whether a request that came at this time has waited long enough.
+    /// `None` unless the shard is known to have no leader. Otherwise, whether a request that arrived at the given time
+    /// has waited long enough to be refused.
     pub(crate) outage: &'a dyn Fn(ShardId, u64) -> Option<bool>,
 }
 
@@ -39,7 +41,7 @@ pub(crate) struct Surroundings<'a> {
 pub(crate) struct Output {
     pub(crate) answers: Vec<(Waiter, Outcome)>,
     pub(crate) requests: Vec<ClientRequest>,
-    /// To be proposed in this turn, or never (C7).
+    /// Entries to propose in this iteration of the event loop, or never (C7).
     pub(crate) proposals: Vec<Op>,
     pub(crate) passes: Vec<Pass>,
     pub(crate) committed: u64,
@@ -48,23 +50,23 @@ pub(crate) struct Output {
     pub(crate) key_counts: KeyCounts,
 }
 
-/// Why a shard was asked.
+/// Why a request was sent to a shard, which determines how its response is handled.
 pub(super) enum Purpose {
-    /// With the slots, unless it is for all.
+    /// Holds the slots to lock. `None` means all slots of the shard.
     LockSlots(BatchId, Option<Vec<u16>>),
     /// Prepare or Release.
     Vote(BatchId),
     Commit(BatchId),
-    /// To find out whether a silent shard is back.
+    /// Checks whether an unresponsive shard is back.
     Probe(ShardId),
-    /// The answer does not matter.
+    /// The response is ignored.
     Notice,
 }
 
 #[derive(Default)]
 pub(super) struct Outbox {
     pub(super) output: Output,
-    /// The requests under way, each with the slot that it was routed by.
+    /// The requests in flight, each with the slot by which it was routed.
     pub(super) asked: BTreeMap<RequestId, (u16, Purpose)>,
     sent: u64,
 }
@@ -76,7 +78,8 @@ impl Outbox {
         self.asked.insert(id, (slot, purpose));
         self.output.requests.push(ClientRequest {
             id,
-            // In one ordering queue a Finish would wait for the LockSlots that it is to end.
+            // Each request has its own stream. In a shared ordering queue, a Finish would wait for the LockSlots that
+            // it must end.
             stream: id.0,
             target: Target::Slot(slot),
             body,
@@ -91,7 +94,8 @@ impl Outbox {
         self.finish(batch, slot, Purpose::Commit(batch));
     }
 
-    /// If this is lost, a hold times out, and a prepared shard asks.
+    /// Tells a shard of an abort. The message may be lost: a lock then times out, and a prepared shard asks for the
+    /// decision.
     pub(super) fn abort(&mut self, batch: BatchId, slot: u16) {
         self.finish(batch, slot, Purpose::Notice);
     }

@@ -1,16 +1,30 @@
-//! The coordinator of transactions over shards (rules C, docs/internals/transactions.md).
+//! The coordinator of cross-shard transactions: two-phase locking and two-phase commit, in batches (rules C,
+//! docs/internals/transactions.md).
 //!
-//! It is the leader of a shard of its own, whose log has nothing but decisions. It runs one batch at a time, so nothing
-//! deadlocks, and the transactions of a batch one after the other, so they cannot conflict.
+//! A command, MULTI or script whose keys are in several slots must take effect atomically. All such transactions go to
+//! one coordinator: the leader of a dedicated shard, whose Raft log holds only commit decisions. It runs one batch at a
+//! time, so there are no deadlocks, and runs the transactions of a batch serially, so they cannot conflict. A batch
+//! takes these steps:
+//!
+//! 1. `LockSlots` locks the slots at each shard's leader and fetches their rows.
+//! 2. A *pass* executes the transactions on the fetched rows. If one misses a row, the batch locks and fetches more,
+//!    and makes another pass.
+//! 3. `Prepare` makes the writes durable at each written shard, and `Release` confirms that a shard that was only read
+//!    still had its lock. These are the votes.
+//! 4. `Decide`, in the coordinator's own log, is the commit point.
+//! 5. `Finish` has the written shards apply the writes and unlock.
+//!
+//! Until `Decide` is proposed, a batch can be aborted and its transactions run in another one. A batch without a
+//! recorded decision counts as aborted (presumed abort). The shards' side is in `model::redis::participant`.
 //!
 //! | file | what it has |
 //! | --- | --- |
-//! | `queue` | the transactions that wait, and the shards that are silent |
+//! | `queue` | waiting transactions, and unresponsive shards |
 //! | `batch` | the steps of a batch, and its limits |
-//! | `participants`, `read_ahead` | what the shards of a batch are asked |
-//! | `pass` | a run of the transactions, beside the store |
-//! | `decisions` | the replicated state, and how it is forgotten |
-//! | `io` | what the store tells, and is told |
+//! | `participants`, `read_ahead` | the requests to a batch's shards |
+//! | `pass` | one execution of the transactions, on a script thread |
+//! | `decisions` | the replicated commit decisions, and their deletion |
+//! | `io` | inputs from the store, and outputs to it |
 
 mod batch;
 pub(crate) mod decisions;
@@ -37,10 +51,12 @@ use crate::pending::search::Searcher;
 use crate::pending::waiting::{Interruption, Progress, Timeouts};
 use crate::time::Times;
 
-/// Each worker has one, which is idle unless a replica of that worker leads the coordinator's shard.
+/// The coordinator's in-memory state. Each worker has one, which is idle unless the worker leads the coordinator's
+/// shard.
 #[derive(Default)]
 pub(crate) struct Coordinator {
-    /// The shard and the term in which it leads. All else but `batches` and `out` begins anew with them.
+    /// The shard and term in which this worker leads. When they change, all fields except `batches` and `out` are
+    /// reset.
     leads: Option<(ShardId, Term)>,
     batches: u64,
     queue: Queue,
@@ -50,18 +66,18 @@ pub(crate) struct Coordinator {
     out: Outbox,
     is_due: bool,
     has_ticked: bool,
-    /// No batch begins before the next tick, because it would fail like the last ones.
+    /// Set after repeated failures: no batch begins before the next tick, since it would probably fail too.
     is_paused: bool,
 }
 
 impl Coordinator {
-    /// Whether this turn is to call [`Coordinator::step`].
+    /// Whether [`Coordinator::step`] must be called in this iteration of the event loop.
     #[inline]
     pub(crate) fn is_due(&self) -> bool {
         self.is_due
     }
 
-    /// A replica has applied entries.
+    /// Reports that a replica has applied entries. Schedules a step if it is the coordinator's own.
     #[inline]
     pub(crate) fn applied(&mut self, shard: ShardId) {
         if self.leads.is_some_and(|(own, _)| own == shard) {
@@ -69,7 +85,7 @@ impl Coordinator {
         }
     }
 
-    /// The replica of its shard has applied this.
+    /// Reports that the coordinator's replica has applied a decision.
     pub(crate) fn decided(&mut self, decide: &Decide) {
         self.decisions.applied(decide);
     }
@@ -89,7 +105,8 @@ impl Coordinator {
         self.is_due |= self.has_ticked;
     }
 
-    /// Says in which term it leads now, if at all.
+    /// Sets the shard and term in which this worker leads, if any. A change ends all waits and aborts an undecided
+    /// batch.
     pub(crate) fn lead(&mut self, leads: Option<(ShardId, Term)>) {
         if self.leads == leads {
             return;
@@ -108,7 +125,8 @@ impl Coordinator {
         };
     }
 
-    /// Ends the waits of all transactions. A batch that is not being decided is dropped for that.
+    /// Answers all waiting transactions with `cause`. The current batch is then dropped, unless its decision is already
+    /// proposed.
     pub(crate) fn interrupt(&mut self, cause: Interruption) {
         for (member, progress) in members(&mut self.batch, &mut self.queue) {
             member.answer(cause.outcome(progress), &mut self.out);
@@ -127,7 +145,7 @@ impl Coordinator {
     pub(crate) fn decision(&self, batch: BatchId) -> Option<bool> {
         let is_under_way = self.batch.as_ref().is_some_and(|own| own.id == batch);
         if self.decisions.is_kept(batch) {
-            // E12: its slots stay closed while its messages wait for receipts.
+            // E12: the batch's slots stay locked while its messages wait for receipts.
             return (!is_under_way).then_some(true);
         }
         let knows_term = self
@@ -140,7 +158,7 @@ impl Coordinator {
         self.batch.as_mut().is_some_and(|batch| batch.kill_script(now_us))
     }
 
-    /// Takes the outcome of one of its requests.
+    /// Handles a shard's response to a request of the coordinator.
     pub(crate) fn answered(&mut self, times: Times, id: RequestId, outcome: &ClientOutcome) {
         let Some((slot, purpose)) = self.out.asked.remove(&id) else {
             return;
@@ -167,12 +185,12 @@ impl Coordinator {
         }
     }
 
-    /// Comes before each step of a leader that has applied its whole log.
+    /// Loads the decisions of earlier leaders. Called before each step, once the leader has applied its whole log.
     pub(crate) fn load(&mut self, searcher: &mut impl Searcher, space: Space) -> Result<(), EngineError> {
         self.decisions.load(searcher, space, &mut self.out)
     }
 
-    /// Goes on as far as it can.
+    /// Advances the current batch, and begins further ones, until something must be waited for.
     pub(crate) fn step(&mut self, around: &Surroundings<'_>) {
         if around.has_applied_all {
             self.decisions.catch_up();
@@ -195,7 +213,7 @@ impl Coordinator {
         }
         if has_ticked {
             self.queue.tick(around, &mut self.out);
-            // Otherwise the batch would wait for this entry too.
+            // While a decision is in flight, nothing else is proposed: the batch would have to wait for that entry too.
             if !self.batch.as_ref().is_some_and(Batch::is_deciding) {
                 self.decisions.propose(None, Vec::new(), &mut self.out);
             }
@@ -236,13 +254,13 @@ impl Coordinator {
         self.queue.put_back(members);
     }
 
-    /// What the store is to do now.
+    /// Takes the requests, proposals, passes and answers that the store must carry out.
     pub(crate) fn take_output(&mut self) -> Output {
         self.is_due = false;
         std::mem::take(&mut self.out.output)
     }
 
-    /// The answers alone, for a store that ticks or stops.
+    /// The pending output, from which a store that ticks or stops takes only the answers.
     pub(crate) fn output(&mut self) -> &mut Output {
         &mut self.out.output
     }

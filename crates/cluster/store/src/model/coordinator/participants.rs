@@ -1,4 +1,5 @@
-//! The shards that a batch holds, and the requests to them.
+//! The shards that take part in a batch: their lock tokens, and the requests that lock, renew, prepare and release
+//! them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -12,25 +13,25 @@ use quorate_storage::ShardId;
 
 use super::io::{BACKGROUND_MS, Outbox, Purpose, Surroundings};
 
-/// What one request asks for, about. The rest follows when it is answered.
+/// The approximate size limit of one `LockSlots`. The rest is requested once it is answered.
 const HOLD_BYTES_MAX: usize = 512 << 10;
 
-/// A hold is renewed after so long.
+/// The interval at which locks are renewed.
 const RENEWAL_US: u64 = LockSlots::SILENCE_US_MAX / 4;
 
-/// A Prepare has one more millisecond for so many bytes.
+/// A Prepare's timeout grows by one millisecond for this many bytes.
 const BYTES_PER_MS: usize = 4 << 10;
 
 pub(super) struct Participants {
     batch: BatchId,
-    /// The slots and the ticket of each, by its first slot.
+    /// The slot range and lock token of each locked shard, by its first slot.
     held: BTreeMap<u16, (Range<u16>, LockToken)>,
-    /// The slots by which the requests were routed that have not succeeded yet.
+    /// The routing slots of the requests that have not succeeded yet.
     awaited: BTreeSet<u16>,
     renewed_us: u64,
-    /// How long the shards are to keep a hold that is not renewed.
+    /// How long the shards keep a lock that is not renewed.
     silence_us: u64,
-    /// The messages and events that no Prepare has, because the decision publishes them (E12).
+    /// The messages and keyspace events that the Decide entry publishes. They are left out of the Prepares (E12).
     pub(super) left_to_decision: Vec<Publication>,
 }
 
@@ -55,7 +56,8 @@ impl Participants {
         participant.0.contains(&slot).then_some(participant)
     }
 
-    /// One request for each shard. If the store's routes are stale, its answer tells which slots are left for another.
+    /// Groups `needs` into one `LockSlots` for each shard. If the store's routes are stale, the response shows which
+    /// slots still need another request.
     pub(super) fn holds_for<'n>(
         &self,
         around: &Surroundings<'_>,
@@ -102,7 +104,7 @@ impl Participants {
         );
     }
 
-    /// Sends a LockSlots that asks for nothing to the held shard of each slot, for the clock in its answer.
+    /// Reads the clock of each slot's shard, by sending it an empty `LockSlots`.
     pub(super) fn ask_for_clocks(&mut self, slots: &[u16], patience_ms: u32, out: &mut Outbox) {
         for slot in slots {
             let lock_token = self.of(*slot).map(|(_, lock_token)| *lock_token);
@@ -114,7 +116,8 @@ impl Participants {
         }
     }
 
-    /// Takes a ticket. Returns false if one of its slots was held under another, which is then broken (C3).
+    /// Records a shard's lock token. Returns false if one of its slots was locked under another token, which means that
+    /// the earlier lock was lost (C3).
     pub(super) fn join(&mut self, held: &LockedSlots) -> bool {
         let new = (held.span.slots(), held.lock_token);
         match self.held.range(..new.0.end).next_back() {
@@ -134,7 +137,7 @@ impl Participants {
         }
     }
 
-    /// Keeps the holds from timing out. One that is broken shows when its shard votes.
+    /// Keeps the locks from timing out. A lost lock is detected when its shard votes.
     fn renew(&self, out: &mut Outbox) {
         for (slot, (_, lock_token)) in &self.held {
             let mut hold = LockSlots::new(Address::from_slot(*slot), self.batch, Some(*lock_token));
@@ -148,7 +151,8 @@ impl Participants {
         }
     }
 
-    /// Sends Prepare to the shards that are written and Release to the others. Returns a slot of each written one.
+    /// The first phase of the commit: sends Prepare to the written shards and Release to the others. Returns one slot
+    /// of each written shard.
     pub(super) fn ask_for_votes(
         &mut self,
         around: &Surroundings<'_>,
@@ -164,11 +168,12 @@ impl Participants {
         let sending_ms = (draft.bytes() / BYTES_PER_MS) as u32;
         let timeout_ms = 2 * patience_ms + sending_ms;
         if u64::from(sending_ms) * 1_000 > RENEWAL_US {
-            // Later renewals would travel behind the rows.
+            // Renew now, because later renewals would queue behind the large Prepare.
             self.silence_us += u64::from(sending_ms) * 1_000;
             self.renew(out);
         }
-        // E8: what a script has read stays with the key's shard, ahead of the key's later changes.
+        // E8: the keys that a script has read are reported by their own shard, so that the report precedes their later
+        // changes.
         let is_left = |publication: &Publication| {
             around.cluster_version >= Feature::MessageOrder.since()
                 && !matches!(publication, Publication::Read { .. })

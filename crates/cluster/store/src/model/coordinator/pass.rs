@@ -1,4 +1,4 @@
-//! One run over the transactions of a batch. The driver runs it beside the store.
+//! A pass: one execution of a batch's transactions on the rows fetched so far. The driver runs it on a script thread.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::model::redis::audience::Audience;
 pub(crate) struct Pass {
     pub(super) batch: BatchId,
     pub(super) draft: Box<BatchExecutor>,
-    /// Those that have not run yet.
+    /// The transactions that have not completed yet.
     pub(super) transactions: Vec<Arc<Transaction>>,
     pub(super) wall_ms: u64,
     pub(super) key_events: KeyEvents,
@@ -28,7 +28,7 @@ pub(crate) struct Pass {
 pub(crate) struct Passed {
     pub(crate) batch: BatchId,
     pub(super) draft: Box<BatchExecutor>,
-    /// See [`BatchExecutor::pass`].
+    /// The rows that each attempted transaction missed: see [`BatchExecutor::pass`].
     pub(super) missed: Vec<Vec<Need>>,
     pub(crate) panics: Vec<EngineError>,
 }

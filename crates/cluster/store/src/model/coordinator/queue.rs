@@ -1,4 +1,7 @@
-//! The transactions that wait for a batch.
+//! The transactions that wait for a batch, and the choice of those that enter the next one.
+//!
+//! A transaction that needs an unresponsive shard is set aside until that shard answers a probe, so that it does not
+//! stall the others. Later transactions of the same connection wait with it, to keep their order.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -12,30 +15,31 @@ use super::io::{BACKGROUND_MS, Outbox, Purpose, Surroundings};
 use crate::pending::waiters::Waiter;
 use crate::pending::waiting::{Interruption, Progress, Timeouts};
 
-/// A batch takes no further transaction once it has so many, or once they are known to need so much.
+/// A batch admits no further transaction once it has this many, or once they are known to need `NEEDS_MAX` keys and
+/// sessions.
 const MEMBERS_MAX: usize = 256;
 const NEEDS_MAX: usize = 2048;
 
-/// A transaction, and who waits for it.
+/// A transaction in the queue or in a batch, with the client that waits for it.
 pub(crate) struct Member {
     pub(super) transaction: Arc<Transaction>,
     /// `None` once it is answered.
     waiter: Option<Waiter>,
-    /// Its connection: the store that has forwarded it, and the stream there.
+    /// Identifies the client's connection: the store that forwarded the transaction, and the stream there.
     origin: (Option<StoreId>, u64),
     since_us: u64,
     deadline_us: u64,
-    /// How long a read's answer may be.
+    /// The size limit of a read's answer.
     bytes_max: Option<u32>,
-    /// What its batch has yet to fetch for it.
+    /// The rows that the batch must still fetch for this transaction.
     pub(super) needs: Vec<Need>,
-    /// How many of its batches have failed.
+    /// How many batches with this transaction have failed.
     pub(super) failures: u32,
-    /// The silent shard for which it was set aside.
+    /// The unresponsive shard for which the transaction was set aside.
     pub(super) waits_for: Option<ShardId>,
     /// Whether it needs a batch of its own.
     pub(super) is_alone: bool,
-    /// Whether a shard has panicked at the rows that it needs, so that its next batch only refuses it.
+    /// Whether a shard panicked while reading this transaction's rows. Its next batch only replies with an error.
     pub(super) has_panicked: bool,
 }
 
@@ -79,7 +83,7 @@ impl Member {
             .extend(self.waiter.take().map(|waiter| (waiter, outcome)));
     }
 
-    /// Divides the needs for several shards at their borders, so that all are asked at once.
+    /// Splits needs that span several shards at the shard borders, so that all shards are asked in parallel.
     pub(super) fn divide_needs(&mut self, around: &Surroundings<'_>) {
         let is_wide = |need: &mut Need| matches!(need, Need::Shards(_));
         for need in Vec::from_iter(self.needs.extract_if(.., is_wide)) {
@@ -116,11 +120,12 @@ impl Member {
     }
 }
 
-/// Invariant: the transactions of a connection are in the order of their arrival, behind those in the batch.
+/// The waiting transactions. Invariant: those of one connection are in arrival order, after any in the current batch.
 #[derive(Default)]
 pub(super) struct Queue {
     pub(super) waiting: VecDeque<Member>,
-    /// The shards that have not answered in time. Each has a slot by which to probe it, unless a probe is under way.
+    /// The shards that did not answer in time, each with a slot by which to probe it. `None` while a probe is in
+    /// flight.
     pub(super) silent: BTreeMap<ShardId, Option<u16>>,
 }
 
@@ -142,7 +147,7 @@ impl Queue {
             let may_run = !blocked.contains(&next.origin)
                 && (!next.is_alone || members.is_empty())
                 && self.has_its_shards(around, &mut next)
-                // C10: a repeat waits for a later batch, which finds the answer.
+                // C10: a retry of a write in this batch waits for a later batch, which finds the recorded answer.
                 && next.transaction.identity().is_none_or(|identity| identities.insert(identity));
             if may_run && around.timeouts.expires_soon(next.since_us, next.deadline_us) {
                 // Admission control: if it timed out in the batch, all transactions of the batch would have to run again.
@@ -179,7 +184,7 @@ impl Queue {
         }
     }
 
-    /// Refuses the transactions whose shard has been without a leader for too long, and probes the silent shards.
+    /// Refuses the transactions whose shard has had no leader for too long, and probes the unresponsive shards.
     pub(super) fn tick(&mut self, around: &Surroundings<'_>, out: &mut Outbox) {
         self.waiting.retain_mut(|member| {
             if member

@@ -1,4 +1,5 @@
-//! Fetches with a slot the elements that its last batch has read. For the ends of a queue that saves a pass.
+//! Prefetching: when a slot is locked, also fetches the element ranges that the last batch read there. For repeated
+//! pops from the ends of a queue, this saves a pass.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +31,7 @@ impl ReadAhead {
         }
     }
 
-    /// What is used once is forgotten, unless it is learned again.
+    /// Adds the remembered ranges to a request and forgets them. `learn` adds them again if they are still read.
     pub(super) fn add_to(&mut self, hold: &mut LockSlots) {
         hold.ranges
             .extend(hold.slots.iter().filter_map(|slot| self.0.remove(slot)).flatten());

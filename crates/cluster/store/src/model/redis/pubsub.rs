@@ -1,19 +1,25 @@
-//! Publish/subscribe between stores (rules E).
+//! Cluster-wide publish/subscribe (rules E, docs/adr/0018 and 0030).
 //!
-//! A message is out when its entry is applied. The leader sends it to every store, also to those of whose subscribers it has
-//! not heard yet. Every replica keeps the newest messages, because it may be the next leader, and then cannot know which of
-//! them the last one has sent.
+//! PUBLISH and keyspace events go through a shard's Raft log. When the entry is applied, the leader sends its messages
+//! to every store, even those without known subscribers. Every replica keeps the most recent messages and resends them
+//! if it becomes leader, since it cannot know which ones its predecessor sent. Receivers drop duplicates.
 //!
-//! | file | duty |
+//! A subscriber never silently misses a message. Each message names the shard's previous publishing entry, so a
+//! receiver detects a gap, and then disconnects its subscribers. Messages of different shards keep their causal order:
+//! a write is not answered until the stores with matching subscribers have acknowledged its messages with a *receipt*.
+//!
+//! The same channel carries the invalidations for client-side caching (CLIENT TRACKING).
+//!
+//! | file | contents |
 //! | --- | --- |
-//! | `listening` | sends probes and answers them, for the files below |
+//! | `listening` | sends and answers the probes that the files below rely on |
 //! | `confirmations` | waits until all stores know of a subscription (E4) |
-//! | `gaps` | notices lost messages (E5) |
+//! | `gaps` | detects lost messages (E5) |
 //! | `receipts` | withholds answers until subscribers' stores have the messages (E9, E10) |
-//! | `inbox` | makes sure that no message was overtaken by a later one (E11) |
+//! | `inbox` | checks that no message was overtaken by a later one (E11) |
 //! | `key_feed` | reports changed keys (E6) |
-//! | `key_sources` | notices lost reports (E7) |
-//! | `sending` | reaches other stores and workers |
+//! | `key_sources` | detects lost reports (E7) |
+//! | `sending` | sends to other stores and workers |
 
 mod confirmations;
 mod gaps;
@@ -50,45 +56,45 @@ use crate::pending::waiters::{PendingRead, Waiter};
 use crate::records::descriptor::{Applied, FIRST, damaged};
 use crate::time::Times;
 
-/// How much a store keeps to send it again, and for how long. An election takes a second or two.
+/// How many bytes of messages are kept for resending, and for how long. An election takes a second or two.
 const TAIL_BYTES_MAX: usize = 4 << 20;
 const TAIL_US: u64 = 10_000_000;
 
-/// The engine's row with `notify-keyspace-events`.
+/// The engine key under which `notify-keyspace-events` is stored.
 const ROW: &[u8] = b"k";
 
 #[derive(Debug, Default)]
 pub(crate) struct PubSub {
-    /// Shared with the rounds that run.
+    /// The subscribers of the whole cluster. Shared with running scripts.
     audience: Arc<Audience>,
-    /// The subscribers of stores whose connection has ended, with the first tick since. They are no longer counted, but may
-    /// still listen, so answers wait for them.
+    /// The subscribers of disconnected stores, with the time of the first tick after the disconnect. PUBLISH does not
+    /// count them, but they may still be listening, so answers wait for them.
     absent: Vec<(Option<u64>, Audience)>,
     setting: KeyEventsSetting,
-    /// What the replicas here have applied, with the time. Oldest first.
+    /// The messages that local replicas have recently applied, with the time, oldest first.
     tail: VecDeque<(u64, Link)>,
     tail_bytes: usize,
-    /// The last entry of each shard whose messages this worker has got.
+    /// For each shard, the last entry whose messages this worker has received.
     delivered: BTreeMap<ShardId, (Term, Index)>,
-    /// The last term in which a replica here has led each shard.
+    /// For each shard, the last term in which a local replica led it.
     led: BTreeMap<ShardId, Term>,
     pub(crate) listening: Listening,
     pub(crate) receipts: Receipts,
 }
 
-/// What an entry has published, and the entry that did so before it.
+/// A link in a shard's chain of messages: what one entry published, and the previous entry that published anything.
 #[derive(Clone, Debug)]
 pub(crate) struct Link {
     after: EntryMark,
     published: Published,
-    /// The term of the replica here when it applied the entry, or was last elected.
+    /// The local replica's term when it applied the entry, or when it was last elected.
     sent_in: Term,
-    /// The stores whose receipts it has waited for in that term.
+    /// The stores whose receipts the replica has waited for in that term.
     awaited: Vec<StoreId>,
 }
 
 impl Link {
-    /// The newest form that the store can take, which may be this one.
+    /// Builds the newest kind of message that the store `to` understands. `to` may be this store.
     fn message_for(self, post: &impl Post, to: StoreId) -> PubSubMessage {
         let Self {
             after,
@@ -117,16 +123,16 @@ impl Link {
     }
 }
 
-/// Why a replica may have to send the messages of an entry that it has applied.
+/// The role of the replica that has applied an entry, which determines whether it sends the entry's messages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Duty {
     Leader,
-    /// It has proposed the entry or a later one, and still owes the answer, although it no longer leads.
+    /// The replica does not lead any more, but proposed this entry or a later one and still owes the answer.
     FormerLeader,
     Follower,
 }
 
-/// What the entries of a batch publish. It goes out when the batch is written.
+/// What a run of applied entries publishes. It is sent once their rows are written to the engine.
 #[derive(Default)]
 pub(crate) struct Outbox {
     /// The messages of each entry.
@@ -135,12 +141,12 @@ pub(crate) struct Outbox {
     pub(crate) proposed_in: Term,
     /// The keys that leaders have changed, while any client tracks keys.
     pub(in crate::model) changed: Option<Box<Report>>,
-    /// What the entries that were proposed here have found of keys.
+    /// Keyspace hits, misses and the like, for the entries that were proposed here.
     pub(in crate::model) led_counts: KeyCounts,
 }
 
 impl Outbox {
-    /// Adds what an entry publishes. `last` is the shard's entry that did so before, and becomes this one.
+    /// Adds what an entry publishes. `last` is the shard's previous publishing entry, and is set to this one.
     pub(in crate::model) fn add(
         &mut self,
         shard: ShardId,
@@ -176,7 +182,8 @@ impl Outbox {
     }
 }
 
-/// E5: a replica that has its state from the disk or from a snapshot must assume that the last entry has published.
+/// The last publishing entry to assume after a restart or a snapshot. The true one is unknown, so it is the last
+/// applied entry (E5).
 pub(in crate::model) fn unknown_through(applied: Applied) -> EntryMark {
     if applied.index <= FIRST.0 {
         return EntryMark::default();
@@ -237,7 +244,7 @@ impl PubSub {
         self.adopt(post, setting)
     }
 
-    /// Keeps a setting that is newer, and passes it on: its sender may not reach every store.
+    /// Adopts a setting if it is newer, and gossips it, since its sender may not reach every store.
     fn adopt(&mut self, post: &mut impl Post, setting: KeyEventsSetting) -> Result<(), EngineError> {
         if setting <= self.setting {
             return Ok(());
@@ -252,7 +259,7 @@ impl PubSub {
         Ok(())
     }
 
-    /// So many clients of this worker subscribe to a topic now.
+    /// Records that `now` clients of this worker subscribe to a topic.
     pub(crate) fn subscribed(&mut self, post: &mut impl Post, here: &Here<'_>, topic: Topic, now: u32) {
         let before = self.listening.subscribed(post, &topic, now);
         if post.has_other_workers() {
@@ -262,7 +269,7 @@ impl PubSub {
         self.listening.count_topic(post, here, before, now);
     }
 
-    /// Some worker of this store has another number of subscribers.
+    /// Records that a worker of this store has gone from `before` to `now` subscribers of a topic.
     pub(crate) fn count_changed(&mut self, post: &mut impl Post, topic: Topic, before: u32, now: u32) {
         let count = self.audience.count(post.id(), &topic) - before + now;
         Arc::make_mut(&mut self.audience).set(post.id(), &topic, count);
@@ -328,7 +335,7 @@ impl PubSub {
         Ok(())
     }
 
-    /// Tells a store what it may have missed. `leads` says whether this store leads a shard.
+    /// Sends a newly connected store what it may have missed. `leads` says whether this store leads a shard.
     pub(crate) fn peer_up(&mut self, post: &mut impl Post, store: StoreId, leads: impl Fn(ShardId) -> bool) {
         self.listening.peer_up(post, store);
         self.receipts.peer_up(store);
@@ -358,14 +365,15 @@ impl PubSub {
         }
     }
 
-    /// A leader here hands its shard over.
+    /// Announces a leader's progress before it transfers leadership.
     pub(crate) fn hand_over(&mut self, post: &mut impl Post, progress: ShardProgress) {
         if !self.audience.is_empty() {
             self.listening.announce(post, progress);
         }
     }
 
-    /// E2: a replica here leads in this term. Only the first call for a term has an effect.
+    /// Resends a shard's recent messages when a local replica becomes its leader (E2). Only the first call in a term
+    /// has an effect.
     pub(crate) fn elected(&mut self, post: &mut impl Post, now_us: u64, shard: ShardId, term: Term) {
         if self.led.insert(shard, term) == Some(term) {
             return;
@@ -379,7 +387,7 @@ impl PubSub {
         self.ask_for_receipts(post, now_us);
     }
 
-    /// A replica here has applied an entry that publishes.
+    /// Handles an applied entry that publishes: sends its messages if this replica must, and keeps them for resending.
     pub(crate) fn applied(&mut self, post: &mut impl Post, now_us: u64, mut link: Link, duty: Duty) {
         if duty == Duty::Leader || duty == Duty::FormerLeader && self.keeps_order(post) {
             self.spread(post, now_us, &mut link, duty);
@@ -404,7 +412,7 @@ impl PubSub {
         }
     }
 
-    /// The tail of some shards, to be sent again.
+    /// The recent messages of the chosen shards, marked as resent.
     fn late(&self, is_wanted: impl Fn(ShardId) -> bool) -> Vec<Link> {
         let kept = self
             .tail
@@ -436,7 +444,7 @@ impl PubSub {
             let message = link.clone().message_for(post, post.id());
             tell_workers(post, &message);
         }
-        // This worker has the messages before any answer leaves, whether or not the rest of its store is overdue.
+        // This worker gets the messages before any answer is sent, even if the rest of its store is overdue.
         let sending = post.is_in_force(Feature::MessageOrder).then_some(Sending {
             term: link.sent_in,
             is_awaited: true,
@@ -457,7 +465,7 @@ impl PubSub {
         self.deliver(post, now_us, published, sending);
     }
 
-    /// E3: the driver gets the messages of a shard in the order of its log, and none twice.
+    /// Passes a shard's messages on in log order, dropping duplicates (E3).
     fn deliver(&mut self, post: &mut impl Post, now_us: u64, published: Published, sending: Option<Sending>) {
         let last = self.delivered.entry(published.shard).or_default();
         if *last < (published.term, published.index) {
@@ -469,7 +477,7 @@ impl PubSub {
 
 /// Receipts (E9).
 impl PubSub {
-    /// Whether answers wait for subscribers. Without any, messages cost no receipts.
+    /// Whether answers wait for receipts. Without subscribers they do not.
     pub(crate) fn keeps_order(&self, post: &impl Post) -> bool {
         !(self.audience.is_empty() && self.absent.is_empty()) && post.is_in_force(Feature::MessageOrder)
     }
@@ -490,7 +498,7 @@ impl PubSub {
         found
     }
 
-    /// Sends the requests for receipts that are due, behind the messages that they are about.
+    /// Sends the receipt requests that are due. Each travels after the messages that it asks about.
     pub(crate) fn ask_for_receipts(&mut self, post: &mut impl Post, now_us: u64) {
         for (store, request) in self.receipts.take_requests(post.place().0, now_us) {
             if store != post.id() {
@@ -505,7 +513,8 @@ impl PubSub {
         }
     }
 
-    /// `None` if subscribers here lack one of the entries. It could still come, behind a message that is newer.
+    /// The receipt for a request. `None` if this worker has subscribers and lacks one of the entries, which could still
+    /// arrive after a newer message.
     fn receipt_for(&self, post: &impl Post, request: &ReceiptRequest) -> Option<Receipt> {
         let has = |(shard, entry): &(ShardId, (Term, Index))| self.delivered.get(shard) >= Some(entry);
         let (worker, workers) = post.place();
@@ -520,7 +529,7 @@ impl PubSub {
     pub(crate) fn tick(&mut self, post: &mut impl Post, here: &Here<'_>) {
         let (now_us, timeout_us) = (here.now_us, post.election_timeout_us());
         self.listening.tick(post, here);
-        // Twice as long as their store counts on it.
+        // Subscribers of a disconnected store are remembered twice as long as that store relies on.
         let kept_us = 2 * REMEMBERED_TIMEOUTS * timeout_us;
         self.absent
             .retain_mut(|(since_us, _)| *since_us.get_or_insert(now_us) + kept_us > now_us);

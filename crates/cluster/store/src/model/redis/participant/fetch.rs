@@ -1,4 +1,4 @@
-//! Answers a LockSlots, once the requests that came before it are through.
+//! Grants a `LockSlots` and reads the rows that it asks for, once all earlier requests for those slots have completed.
 
 use quorate_model_common::Txn;
 use quorate_model_common::sessions::Standing;
@@ -16,7 +16,7 @@ use crate::model::reading::{Found, Reading, Step};
 use crate::model::redis::sequencer::Sequencer;
 use crate::model::verdicts::Served;
 
-/// No coordinator keeps a hold for longer by being silent.
+/// The longest that a lock lasts without renewal, whatever the coordinator asks for.
 const SILENCE_US_LIMIT: u64 = 30_000_000;
 
 impl Sequencer {
@@ -39,7 +39,7 @@ impl Sequencer {
             return Served::After(batch.removals_until, None);
         }
         batch.granted.get_or_insert_default().add(asked);
-        // The coordinator is not silent while it waits for the rows.
+        // The lock must not time out while the coordinator waits for the rows.
         batch.phase = Phase::Locked {
             until_us: deadline_us,
         };
@@ -60,7 +60,7 @@ impl Sequencer {
         Served::Reading(self.fetch(context, time, hold, generations))
     }
 
-    /// The rows for a LockSlots were read. Returns them, unless the hold has ended meanwhile.
+    /// Called when the rows for a `LockSlots` have been read. Returns them, or nil if the lock was lost meanwhile.
     pub(crate) fn fetched(&mut self, context: &Context<'_>, hold: &LockSlots, held: Answer) -> Answer {
         let shard = &context.shard;
         let Some(batch) = self.locks.unbroken(shard, hold.batch, ticket_of(shard)) else {
@@ -120,7 +120,7 @@ impl Sequencer {
     /// The part of the answer that the leader has in memory.
     fn held_without_rows(&mut self, context: &Context<'_>, time: ReadTime, hold: &LockSlots) -> LockedSlots {
         let (shard, descriptor) = (&context.shard, context.shard.descriptor);
-        // V2: no entry that is under way writes these keys, so they need not wait to be judged.
+        // V2: no entry in flight writes these keys, so their watches can be checked at once.
         let watches = self.own_watches(shard);
         let watched = (hold.watched.iter())
             .filter(|watched| descriptor.has_slot(slot_of_watch(watched)))

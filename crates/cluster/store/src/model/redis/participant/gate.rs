@@ -1,4 +1,8 @@
-//! Decides which requests pass while a batch has slots of the shard, and takes the batch from one phase to the next.
+//! Enforces slot locks at the leader: decides which requests pass while a cross-shard batch has locked slots, and moves
+//! the batch from locked to prepared to finished.
+//!
+//! Locking takes two steps. A `LockSlots` first *marks* its slots, so that later requests for them wait. It then queues
+//! behind the earlier requests, and is *granted* (in `fetch`) when those have completed.
 
 use quorate_model_redis::cross_shard::participant::slot_of_row;
 use quorate_proto::{Answer, Feature, Finish, LockSlots, Op, Prepare, Query, Release};
@@ -16,11 +20,11 @@ use crate::pending::search::{Rows, Searcher};
 use crate::pending::waiters::QueuedWrite;
 use crate::pending::waiting::{Interruption, Timeouts, Waiting};
 
-/// What becomes of a request.
+/// What happens to an intercepted request.
 enum Verdict {
-    /// It goes into the queue, behind all that has passed before it.
+    /// The request joins the main queue, after all that passed before it.
     Pass,
-    /// It waits in the lock queue.
+    /// The request waits in the lock queue.
     Wait,
     Answer(Answer),
 }
@@ -32,7 +36,7 @@ fn may_be_of_batch(entry: &Entry) -> bool {
     matches!(&entry.payload, Payload::Normal(data) if quorate_proto::feature_of(data) == Some(Feature::CrossShard))
 }
 
-/// Requests that come.
+/// Incoming requests.
 impl Sequencer {
     /// Whether locks make a read wait, even if it may overtake other requests.
     pub(in crate::model::redis) fn locks_intercept_read(
@@ -41,7 +45,7 @@ impl Sequencer {
         query: &Query,
     ) -> bool {
         if let Query::LockSlots(hold) = query {
-            // C2: only for further slots there are earlier writes to wait for.
+            // C2: only a request for additional slots must wait for earlier writes.
             let batch = hold
                 .lock_token
                 .and_then(|lock_token| self.locks.unbroken(shard, hold.batch, lock_token));
@@ -59,7 +63,7 @@ impl Sequencer {
             _ if self.locks.known_in != shard.raft.term() => Verdict::Wait,
             Waiting::Read(read) => match &read.query {
                 Query::LockSlots(hold) => self.mark(shard, hold, read.deadline_us),
-                // The follower then sends its reads here, where those of other slots pass.
+                // The follower then forwards its reads to this leader, where those of unlocked slots can proceed.
                 Query::ReadIndex if self.locks.slow_batch().is_some() => Verdict::Answer(Answer::Nil),
                 query if self.locks.blocks_read(query) => Verdict::Wait,
                 _ => Verdict::Pass,
@@ -103,10 +107,10 @@ impl Sequencer {
         }
     }
 
-    /// Marks the slots of a LockSlots, if it is the turn of its batch.
+    /// Marks the slots of a `LockSlots`, unless an earlier batch must finish first or the lock is lost.
     fn mark(&mut self, shard: &ShardState<'_>, hold: &LockSlots, deadline_us: u64) -> Verdict {
         let is_new = hold.lock_token.is_none() && Some(hold.batch) > self.locks.ended;
-        // The coordinator has given that one up.
+        // A newer batch shows that the coordinator has abandoned the unprepared one.
         if is_new
             && self
                 .locks
@@ -134,7 +138,7 @@ impl Sequencer {
         else {
             return BROKEN;
         };
-        // The coordinator is not silent while it waits for an answer.
+        // The lock must not time out while the coordinator waits for this answer.
         batch.phase = phase;
         batch.marked.add(Slots::asked_by(hold, shard.descriptor));
         Verdict::Pass
@@ -145,7 +149,7 @@ impl Sequencer {
             return BROKEN;
         };
         let written = Slots::written_by(prepare);
-        // Sessions and the count of generations change beside the batch, so it must not bring their rows.
+        // Session rows and the generation counter are not covered by slot locks, so a Prepare must not write them.
         let has_slots = prepare.changes.iter().all(|(row, _)| slot_of_row(row).is_some());
         if !(has_slots && written.are_in(shard.descriptor) && batch.was_granted(&written)) {
             return BROKEN;
@@ -156,19 +160,19 @@ impl Sequencer {
 
     fn take_finish(&mut self, shard: &ShardState<'_>, finish: &Finish) -> Verdict {
         let batch = self.locks.batch.as_ref().filter(|batch| batch.id == finish.batch);
-        // C9: only an applied entry shows that no other leader has the row.
+        // C9: only an applied Finish proves that no other leader has the prepared row.
         if finish.commits || batch.is_some_and(|batch| !batch.is_unprepared()) {
             return Verdict::Pass;
         }
         if batch.is_some() {
             self.end_batch(shard);
         }
-        // Its LockSlots may still be on the way.
+        // The batch's LockSlots may still be in flight, and must then be refused.
         self.locks.ended = self.locks.ended.max(Some(finish.batch));
         Verdict::Answer(Answer::Ok)
     }
 
-    /// Answers a Release for which the leadership is confirmed.
+    /// Handles a Release, after leadership was confirmed. Answers nil if the lock was lost.
     pub(in crate::model::redis) fn take_release(
         &mut self,
         shard: &ShardState<'_>,
@@ -186,9 +190,10 @@ impl Sequencer {
     }
 }
 
-/// Requests that go on.
+/// Outgoing requests, and the end of a batch.
 impl Sequencer {
-    /// C5: a new leader finds out what is prepared, once no entry that it has inherited can change that.
+    /// C5: a new leader restores the locks of a prepared batch, once no unapplied entry of an earlier term can change
+    /// it.
     pub(in crate::model::redis) fn inherit_holds(
         &mut self,
         searcher: &mut impl Searcher,
@@ -218,7 +223,7 @@ impl Sequencer {
         };
         let found = match &mut self.locks.inheriting {
             _ if shard.descriptor.span.is_empty() => Some(None),
-            // All requests wait meanwhile, so the row stays as it is.
+            // All requests wait during the search, so the prepared row cannot change.
             (term, search) if *term == shard.raft.term() => search.take()?,
             inheriting => searcher.try_here(&load)?.or_else(|| {
                 let wake = Wake::Replica(shard.descriptor.shard);
@@ -236,7 +241,7 @@ impl Sequencer {
         Ok(())
     }
 
-    /// Says how to propose a write that leaves the queue.
+    /// Decides how a write that leaves the main queue is proposed.
     pub(in crate::model::redis) fn let_go(
         &mut self,
         shard: &ShardState<'_>,
@@ -261,7 +266,7 @@ impl Sequencer {
         }
     }
 
-    /// Frees the slots once their Finish is in the log, so that the waiting writes share its sync.
+    /// Unlocks the slots as soon as their Finish is in the log, so that the waiting writes share its fsync.
     pub(in crate::model::redis) fn follow_finish(&mut self, shard: &ShardState<'_>) {
         if let Some(batch) = &mut self.locks.batch
             && let Phase::Finishing(index) = batch.phase
@@ -298,7 +303,7 @@ impl Sequencer {
         }
     }
 
-    /// Takes the requests of the lock queue anew. The next batch comes last, so that no request waits for two batches.
+    /// Resubmits the requests of the lock queue. The next batch goes last, so that no request waits for two batches.
     fn unlock(&mut self, shard: &ShardState<'_>) {
         let locks_slots = |request: &Waiting| matches!(request, Waiting::Read(read) if matches!(read.query, Query::LockSlots(_)));
         let next_batch = self.locks.queue.take(locks_slots);
@@ -308,8 +313,8 @@ impl Sequencer {
         }
     }
 
-    /// Ends a lock whose coordinator is silent. While a batch is slow, drops the background work that waits for it, so that
-    /// the leader goes on with other slots.
+    /// Ends a lock that the coordinator has not renewed in time. While a batch is slow, also drops the background work
+    /// that waits for it, so that such work continues in other slots.
     pub(in crate::model::redis) fn tick_locks(&mut self, shard: &ShardState<'_>, timeouts: Timeouts) {
         if let Some(batch) = &mut self.locks.batch {
             batch.ticks += 1;

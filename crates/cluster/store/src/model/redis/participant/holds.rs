@@ -1,4 +1,4 @@
-//! What a leader knows about the batch that has slots of its shard.
+//! The leader's in-memory lock table: the one cross-shard batch that has slots of this shard, its phase, and its slots.
 
 use quorate_proto::{BatchId, LockToken, Op, Query};
 use quorate_raft::{Index, Term};
@@ -10,20 +10,21 @@ use crate::pending::search::Search;
 use crate::pending::waiting::Waiting;
 use crate::records::descriptor::Descriptor;
 
-/// A batch that has seen so many ticks has lasted for a whole one, which takes a fault or a long script.
+/// A batch that has seen this many ticks has lasted a full tick interval, which takes a fault or a long script.
 const SLOW_TICKS: u64 = 2;
 
-/// It describes the end of the leader's log, not the applied state, and only within one term.
+/// The slot locks of a shard. They describe the end of the leader's log, not the applied state, and are valid for one
+/// term.
 #[derive(Default)]
 pub(crate) struct SlotLocks {
-    /// The term of the leader as long as every request passes, and otherwise 0.
+    /// The leader's term while no request needs to be checked against locks, and otherwise 0.
     pub(super) open_in: Term,
-    /// The term in which the leader has found out what earlier ones have prepared (C5).
+    /// The term in which this leader has read what earlier leaders prepared (C5).
     pub(super) known_in: Term,
-    /// The job that finds it out, and the term in which that began.
+    /// The job that reads the prepared row, and the term in which it began.
     pub(super) inheriting: (Term, Search<Option<Batch>>),
     pub(super) batch: Option<Batch>,
-    /// No batch up to this one gets a hold (C3).
+    /// The newest batch that has ended here. No batch up to this one gets a lock (C3).
     pub(super) ended: Option<BatchId>,
     /// The slots of a Finish that may not be applied yet, and its index. Writes follow it in the log, but reads must wait.
     pub(super) finishing: Option<(Slots, Index)>,
@@ -37,9 +38,10 @@ pub(super) struct Batch {
     pub(super) phase: Phase,
     /// New requests for these slots wait in the lock queue.
     pub(super) marked: Slots,
-    /// Those for which a LockSlots was answered. Earlier requests are through, and nothing else writes them (C2).
+    /// The slots whose `LockSlots` was served. Earlier requests have completed, and nothing else writes these slots
+    /// (C2).
     pub(super) granted: Option<Slots>,
-    /// The last entry by which such an earlier request removes an expired key.
+    /// The index of the last entry by which such an earlier request removes an expired key.
     pub(super) removals_until: Index,
     pub(super) ticks: u64,
 }
@@ -49,13 +51,13 @@ pub(super) enum Phase {
     Locked {
         until_us: u64,
     },
-    /// Its Prepare was taken, and may be in the log.
+    /// The batch's Prepare was accepted, and may be in the log.
     Prepared,
-    /// Its Finish is being handed to the core, which gives it this index or refuses it.
+    /// The batch's Finish is being proposed. Raft gives it this index or refuses it.
     Finishing(Index),
 }
 
-/// What has happened since the last tick.
+/// Lock metrics since the last tick.
 #[derive(Debug, Default)]
 pub(crate) struct LockCounts {
     pub(crate) begun: u64,
@@ -98,7 +100,7 @@ impl SlotLocks {
         self.open_in == term
     }
 
-    /// C3: the batch with this name and ticket, unless its hold has ended or is prepared.
+    /// The batch with this id, if its lock is still valid under `lock_token` and it is not prepared yet (C3).
     pub(super) fn unbroken(
         &mut self,
         shard: &ShardState<'_>,
@@ -115,7 +117,7 @@ impl SlotLocks {
         self.batch.as_ref().filter(|batch| batch.ticks >= SLOW_TICKS)
     }
 
-    /// Whether a sweep is to leave this slot out, so that it does not keep the others waiting.
+    /// Whether a slow batch has locked this slot. Background work skips it, so as not to delay the other slots.
     pub(crate) fn is_stalled(&self, slot: u16) -> bool {
         self.slow_batch().is_some_and(|batch| batch.marked.has(slot))
     }
@@ -140,12 +142,12 @@ impl SlotLocks {
         self.batch.as_ref()?.granted.as_ref()
     }
 
-    /// Whether a batch may have taken effect on what a read looks at, although the applied state does not show it.
+    /// Whether a batch may have committed on the slots of a read, although the applied state does not show it yet.
     pub(crate) fn is_ahead_of(&self, query: &Query, applied: Index) -> bool {
         self.granted().is_some_and(|slots| slots.stop_read(query)) || self.awaits_finish(query, applied)
     }
 
-    /// A read that came before a hold removes an expired key, by the entry at `index`.
+    /// Records that a read which came before the lock removes an expired key, with the entry at `index`.
     pub(crate) fn note_removal(&mut self, removal: &Op, index: Index) {
         if let Some(batch) = self
             .batch
@@ -156,14 +158,14 @@ impl SlotLocks {
         }
     }
 
-    /// The batch about which to ask its coordinator.
+    /// The batch that has been prepared for so long that the shard should ask the coordinator for its decision.
     pub(crate) fn in_doubt(&self) -> Option<BatchId> {
         self.slow_batch()
             .filter(|batch| !batch.is_unprepared())
             .map(|batch| batch.id)
     }
 
-    /// How many slots are held or prepared, and for how many ticks they have been.
+    /// How many slots are locked or prepared, and for how many ticks they have been.
     pub(crate) fn held(&self, descriptor: &Descriptor) -> Option<(u32, u64)> {
         (self.batch.as_ref()).map(|batch| (batch.marked.count(descriptor), batch.ticks))
     }

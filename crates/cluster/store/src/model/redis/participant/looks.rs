@@ -1,4 +1,9 @@
-//! Lets a read over shards find out that nothing has changed between its two looks at them (C12).
+//! Optimistic cross-shard reads, which need neither locks nor the coordinator (C12).
+//!
+//! The client's node reads its keys from each shard and gets a version with them. It then asks the shards to validate
+//! that the slots have not changed since that version. If none has, all values were current at one moment.
+//!
+//! For this the leader tracks when each slot last changed, but only while such reads are in use.
 
 use std::ops::Range;
 
@@ -14,27 +19,28 @@ use quorate_storage::engine::Engine;
 use crate::model::context::{Changes, ShardState};
 use crate::model::reading::{Found, Reading};
 
-/// Ticks without a look after which writes are no longer noted.
+/// Writes are no longer tracked after this many ticks without an optimistic read.
 const IDLE_TICKS_MAX: u32 = 100;
 
-/// Which slots have changed since which look. Writes pay for it only while there are looks.
+/// Tracks which slots have changed since which version. `None`, and free for writes, while there are no optimistic
+/// reads.
 #[derive(Debug, Default)]
 pub(crate) struct Looks(Option<Table>);
 
 #[derive(Debug)]
 struct Table {
-    /// Nothing is known about earlier marks.
+    /// The version at which tracking began. Earlier versions fail validation.
     first: ReadVersion,
-    /// The index of the latest mark.
+    /// The index of the latest version that was handed out.
     latest: Index,
     slots: Range<u16>,
-    /// For each slot, the latest mark when it last changed.
+    /// For each slot, the value of `latest` when the slot last changed.
     outdated: Vec<Index>,
     idle_ticks: u32,
 }
 
 impl Looks {
-    /// Serves a first look. Writes are noted from the moment of its view on.
+    /// Serves an optimistic read. Writes after its snapshot are tracked.
     pub(crate) fn first(
         &mut self,
         engine: &dyn Engine,
@@ -89,10 +95,10 @@ impl Looks {
         mark
     }
 
-    /// Answers a second look.
+    /// Validates an optimistic read: OK if none of its slots has changed since its version, and otherwise nil.
     pub(crate) fn second(&self, shard: &ShardState<'_>, look: &ValidateRead) -> Answer {
         let mark = look.mark;
-        // In another term, a snapshot may have brought changes.
+        // In another term, a Raft snapshot may have brought untracked changes.
         let knows = |table: &&Table| {
             (mark.shard, mark.term) == (table.first.shard, table.first.term)
                 && mark.term == shard.raft.term()
@@ -107,7 +113,7 @@ impl Looks {
         if is_unchanged { Answer::Ok } else { Answer::Nil }
     }
 
-    /// Takes note of a batch of the engine. Whatever changes a key writes its row.
+    /// Records the slots that applied entries change. Key rows suffice, since every change to a key writes its row.
     #[inline]
     pub(crate) fn note(&mut self, changes: &Changes<'_>) {
         let Some(table) = &mut self.0 else { return };

@@ -1,23 +1,26 @@
-//! A shard's part in transactions over shards (rules C).
+//! A shard's side of cross-shard transactions: the participant in the two-phase commit (rules C).
 //!
 //! ```text
-//!          LockSlots            Prepare             Finish
-//! free  --------->  held  --------->  prepared  --------->  free
-//!                     |
-//!                     +-- Release, Finish, silence, a newer batch -->  free
+//!         LockSlots            Prepare               Finish
+//! free  ----------->  locked  --------->  prepared  -------->  free
+//!                       |
+//!                       +-- Release, Finish, timeout, a newer batch -->  free
 //! ```
 //!
-//! A hold is in the leader's memory, and may be lost at any time: its batch then runs again. What is prepared is a row of
-//! the shard, and stays until the coordinator has decided. Meanwhile the requests for those slots wait in the lock queue. When
-//! the batch ends they go into the queue in which requests wait for scripts, and the next batch goes behind them.
+//! A lock exists only in the leader's memory, and may be lost at any time. The coordinator holds a *lock token* (the
+//! shard and the leader's term), learns of the loss when the shard votes, and runs the batch again. Prepared writes are
+//! a replicated row, which stays until the coordinator has decided.
 //!
-//! | file | duty |
+//! Requests for locked or prepared slots wait in the lock queue. When the batch ends they move to the sequencer's main
+//! queue, ahead of the next batch, so that batches cannot starve them.
+//!
+//! | file | contents |
 //! | --- | --- |
-//! | `holds`, `slots`, `lock_queue` | what a leader keeps: the batch, its slots, and the requests that wait for them |
-//! | `gate` | decides which requests pass, and takes the steps above |
-//! | `fetch` | answers a LockSlots |
+//! | `locks`, `slots`, `lock_queue` | the leader's state: the batch, its slots, and the requests that wait for them |
+//! | `gate` | decides which requests pass, and makes the transitions above |
+//! | `fetch` | answers a `LockSlots` with the rows |
 //! | `prepared` | applies Prepare and Finish |
-//! | `looks` | reads over shards that need no hold |
+//! | `optimistic_reads` | cross-shard reads without locks |
 
 mod fetch;
 mod gate;

@@ -1,4 +1,7 @@
-//! Applies Prepare and Finish. They go by the prepared row alone, never by what a leader has in memory.
+//! Applies the Prepare and Finish entries of the two-phase commit.
+//!
+//! Prepare stores a batch's writes in one row, and Finish applies or discards them. All replicas must agree, so both
+//! depend only on replicated state, never on the leader's in-memory locks.
 
 use quorate_model_common::Txn;
 use quorate_model_common::layout::malformed;
@@ -17,14 +20,14 @@ use crate::model::notes::Note;
 use crate::model::redis::Redis;
 use crate::records::descriptor::{Applied, Descriptor};
 
-/// What is prepared in a shard.
+/// Reads the shard's prepared batch, if there is one.
 pub(crate) fn load(view: &dyn View, of: &Descriptor) -> Result<Option<Prepare>, EngineError> {
     let row = view.get(&prepared_key(of.sessions))?;
     row.map(|row| Prepare::decode(&row).map_err(|_| malformed("prepared row")))
         .transpose()
 }
 
-/// Whether a session's write in a batch may run.
+/// Looks up a batch's write in the session table, to see whether it is new or already has an outcome.
 pub(super) fn standing(
     view: &dyn View,
     of: &Descriptor,
@@ -42,7 +45,7 @@ pub(super) fn standing(
     )
 }
 
-/// Applies a Prepare that follows the entry `before`.
+/// Applies a Prepare that follows the entry `before`. The answer is the shard's vote: OK for yes, nil for no.
 pub(crate) fn put(
     txn: &mut Txn<'_>,
     of: &Descriptor,
@@ -50,11 +53,12 @@ pub(crate) fn put(
     before: Applied,
     prepare: &Prepare,
 ) -> Result<Answer, EngineError> {
-    // C7. Each term begins with an empty entry, so this one has the term of the one before.
+    // C7: the lock must be from this entry's term. Each term begins with an empty entry, so that is also the term of
+    // `before`.
     if prepare.lock_token.term != before.term || load(txn, of)?.is_some() {
         return Ok(Answer::Nil);
     }
-    // C10: a session can be forgotten without a write on the held slot.
+    // C10: the session is checked again, because it can be forgotten without a write to the locked slot.
     for answer in &prepare.answers {
         if matches!(
             standing(txn, of, totals, before.stamp_ms, &answer.write)?,
@@ -67,7 +71,7 @@ pub(crate) fn put(
     Ok(Answer::Ok)
 }
 
-/// C6: removes the row of a batch. Returns it if it is to be committed.
+/// Removes the prepared row of a batch (C6). Returns its content if the batch commits.
 pub(crate) fn take(
     txn: &mut Txn<'_>,
     of: &Descriptor,
@@ -81,7 +85,7 @@ pub(crate) fn take(
 }
 
 impl Redis {
-    /// Writes what was prepared. If it flushes, the store has given the shard an empty space.
+    /// Applies the prepared writes. If they include a flush, the store has already given the shard an empty space.
     pub(crate) fn commit(
         &mut self,
         batch: &mut Applying<'_>,
@@ -93,7 +97,7 @@ impl Redis {
         if prepare.flushes {
             batch.notes.push(Note::Hidden(Hidden::Flushed));
         }
-        // From here on they are like the effects of a script, also for watches, waits and subscribers.
+        // The writes are applied like a script's effects, which also notifies watches, blocked clients and subscribers.
         let effects = Ran {
             slot: prepare.at.slot(),
             changes: prepare.changes,
@@ -101,7 +105,7 @@ impl Redis {
             reply: Reply::of(|_| {}),
         };
         self.apply_effects(batch, of, &effects)?;
-        // The coordinator may have heard of the switch before this store.
+        // The coordinator may have learned of a new cluster version before this store.
         if encodings::note_batch(&mut batch.txn, &mut self.generations, &effects.changes)? {
             batch.notes.push(Note::Needs(Feature::LargeKeys));
         }

@@ -1,4 +1,4 @@
-//! The slots of a batch, and the requests that meet them.
+//! The set of slots that a batch locks in a shard, and which requests conflict with it.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ pub(super) fn slot_of_watch(watched: &WatchedKey) -> u16 {
 }
 
 impl Slots {
-    /// Those of this shard that a LockSlots needs.
+    /// The slots of this shard that a `LockSlots` needs.
     pub(super) fn asked_by(hold: &LockSlots, descriptor: &Descriptor) -> Self {
         let ranges = hold.ranges.iter().filter_map(slots_of_range);
         let named = (hold.slots.iter().copied())
@@ -40,7 +40,7 @@ impl Slots {
         }
     }
 
-    /// Those that a Prepare writes. C10: a session's answer is a write of its slot.
+    /// The slots that a Prepare writes. Recording a session's answer counts as a write to its slot (C10).
     pub(super) fn written_by(prepare: &Prepare) -> Self {
         let rows = prepare.changes.iter().filter_map(|(row, _)| slot_of_row(row));
         Self {
@@ -76,7 +76,7 @@ impl Slots {
         }
     }
 
-    /// C1: whether a write must wait for the batch that has these.
+    /// Whether a write conflicts with a lock on these slots (C1).
     pub(super) fn stop_write(&self, op: &Op) -> bool {
         match op {
             Op::Flush | Op::Load { .. } | Op::ForgetSessions { .. } | Op::Split(_) => true,
@@ -86,20 +86,20 @@ impl Slots {
         }
     }
 
-    /// C1: whether a read must.
+    /// Whether a read conflicts with a lock on these slots (C1).
     pub(super) fn stop_read(&self, query: &Query) -> bool {
         match query {
-            // A follower asks once for its reads of all slots.
+            // One read index serves a follower's reads of all slots.
             Query::ReadIndex => true,
             Query::Scan { .. } => true,
             Query::ScanIn(scan) if scan.database == 0 => true,
             Query::Backup(backup) => backup.step == BackupStep::Open,
             Query::OptimisticRead(look) => look.keys.iter().any(|key| self.has(kv::slot_of(key))),
             Query::ValidateRead(look) => look.slots.iter().any(|slot| self.has(*slot)),
-            // These read an older view.
+            // These continue on a snapshot that was taken earlier.
             Query::Rest(_) => false,
             Query::Listing { page, .. } if page.database == 0 => false,
-            // These show no data: a client that is woken sends its command again.
+            // These return no data: a woken client sends its command again.
             Query::Wait(_) | Query::Leave { .. } => false,
             query => kv::slot_of_query(query).is_some_and(|slot| self.has(slot)),
         }

@@ -1,4 +1,7 @@
-//! Which probes all workers of all stores have answered (E4). Then they also know what the sender has told them before.
+//! Delays the reply to SUBSCRIBE until the whole cluster knows of the subscription (E4).
+//!
+//! The worker sends a probe after announcing the subscription. Connections keep their order, so a worker that answers
+//! the probe has also seen the announcement.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -7,13 +10,13 @@ use quorate_storage::StoreId;
 
 use crate::api::RequestId;
 
-/// A probe is named by the time at which it was sent.
+/// The probes that some worker has yet to answer. A probe is identified by its send time.
 #[derive(Debug, Default)]
 pub(super) struct Confirmations {
     /// Oldest first.
     waiting: VecDeque<Waiting>,
     stores: BTreeMap<StoreId, Answers>,
-    /// The last probe that is no longer waited for.
+    /// The last probe whose wait has ended.
     pub(super) confirmed_us: u64,
 }
 
@@ -26,10 +29,10 @@ struct Waiting {
 
 #[derive(Debug, Default)]
 struct Answers {
-    /// The last probe that each worker has answered.
+    /// The last probe that each of the store's workers has answered.
     workers: Vec<u64>,
-    /// The last one for which the time ran out. Nothing waits for the store until it has caught up with that, or each
-    /// SUBSCRIBE of a pipeline would wait anew.
+    /// The last probe that the store did not answer in time. Nothing waits for the store until it has answered that
+    /// one, or each SUBSCRIBE of a pipeline would wait for the timeout again.
     missed_us: u64,
 }
 
@@ -71,7 +74,7 @@ impl Confirmations {
         }
     }
 
-    /// Waits no longer for the answers to probes from before this time.
+    /// Stops waiting for answers to the probes sent before this time.
     pub(super) fn give_up_before(&mut self, before_us: u64) {
         for waiting in self
             .waiting

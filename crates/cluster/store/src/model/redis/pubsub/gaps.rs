@@ -1,4 +1,5 @@
-//! Whether a worker has got all messages of each shard (E5).
+//! Detects lost messages (E5). Each message names its shard's previous publishing entry. If the worker has not seen
+//! that entry, something is missing.
 
 use std::collections::BTreeMap;
 
@@ -6,14 +7,14 @@ use quorate_proto::EntryMark;
 use quorate_raft::{Index, Term};
 use quorate_storage::ShardId;
 
-/// For each shard, the entry through which all messages have come or are known to be lost. It is begun anew with the first
-/// subscriber, because without probes it falls behind.
+/// For each shard, the entry up to which all messages have arrived or are known to be lost. Reset at the first
+/// subscriber, because it is not kept current without probes.
 #[derive(Debug, Default)]
 pub(super) struct Gaps(BTreeMap<ShardId, (Term, Index)>);
 
 impl Gaps {
-    /// A leader has sent all that its shard has published behind `after`, up to the entry `through`. Returns whether
-    /// messages are missing.
+    /// Records that the leader has sent everything published after the entry `after`, up to `through`. Returns whether
+    /// earlier messages are missing.
     pub(super) fn advance(&mut self, shard: ShardId, after: EntryMark, through: (Term, Index)) -> bool {
         let known = self.0.entry(shard).or_default();
         let is_missing = (after.term, after.index) > *known;
@@ -21,7 +22,8 @@ impl Gaps {
         is_missing
     }
 
-    /// An older leader chains nothing. Within its term and its connection it leaves nothing out, but before that it may have.
+    /// Like `advance`, for a leader of an older version, which does not name the previous entry. Such a leader omits
+    /// nothing within one term and connection, so only a new term counts as a gap.
     pub(super) fn advance_unchained(&mut self, shard: ShardId, through: (Term, Index)) -> bool {
         let known = self.0.entry(shard).or_insert(through);
         let is_new_term = through.0 > known.0;
@@ -29,8 +31,9 @@ impl Gaps {
         is_new_term
     }
 
-    /// A follower has seen no message behind `after`, up to `through`. That helps if the leader crashes, and is elected again
-    /// without its memory. It shows no gap: the leader's messages may be on their way.
+    /// Records that a follower has seen no message after the entry `after`, up to `through`. This helps if the leader
+    /// restarts and is elected again without that knowledge. It never reports a gap, since the leader's messages may
+    /// still be in flight.
     pub(super) fn skip(&mut self, shard: ShardId, after: EntryMark, through: (Term, Index)) {
         if let Some(known) = self.0.get_mut(&shard)
             && (after.term, after.index) <= *known

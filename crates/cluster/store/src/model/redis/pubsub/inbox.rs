@@ -1,13 +1,15 @@
-//! The receiver's half of the order of messages (E11). A worker delivers messages in the order in which they arrive. That is
-//! right for every message that arrives before its write is answered, and leaders normally wait for that.
+//! Message ordering across shards, on the receiving side (E11). The sending side is in `receipts`.
 //!
-//! But a leader may have stopped waiting, and then a later message of another shard may have overtaken. So each message needs
-//! one of these proofs, or the subscribers are disconnected:
+//! A worker delivers messages in arrival order. That is correct for every message that arrives before its write is
+//! answered, and leaders normally wait for that. But a leader stops waiting for a store that is too slow, and a later
+//! message of another shard may then overtake. So each message needs one of these proofs, or the subscribers are
+//! disconnected:
 //!
-//! 1. No message of another shard has come since this one can have been published.
-//! 2. Those that have come did so under a lease, during which the leader does not stop waiting.
-//! 3. The leader grants a lease afterwards, and has not logged before that this store is overdue. Until then the message is
-//!    held back, and all later ones behind it.
+//! 1. No message of another shard has arrived since the earliest time at which this one can have been published.
+//! 2. Such messages arrived during a *lease*: a period in which this shard's leader guarantees to keep waiting for this
+//!    store.
+//! 3. The leader grants a lease afterwards, without having logged first that this store is overdue. Until then the
+//!    message is held back, along with all later ones.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,7 +22,7 @@ use crate::api::Notice;
 use crate::model::post::Post;
 use crate::model::redis::audience::Audience;
 
-/// Election timeouts for which a message is held back at most, and the bytes that may gather behind it.
+/// The limits on holding messages back: the time in election timeouts, and the bytes that may accumulate.
 const HELD_TIMEOUTS: u64 = 4;
 const HELD_BYTES_MAX: usize = 32 << 20;
 /// Election timeouts for which a deposed leader may go on answering probes as the leader.
@@ -41,12 +43,13 @@ pub(super) struct Sending {
 pub(super) struct Inbox {
     /// The subscribers among this worker's clients.
     own: Audience,
-    /// For each of their topics, the last probe that was sent before it had a subscriber.
+    /// For each subscribed topic, the last probe that was sent before it had a subscriber.
     subscribed_us: BTreeMap<Topic, u64>,
     leaders: BTreeMap<ShardId, Leader>,
-    /// The last two shards whose messages had subscribers here, with the time of the last one. The newer one is first.
+    /// The last two shards whose messages had subscribers here, each with its latest arrival time. The newer one is
+    /// first.
     arrivals: [Option<(ShardId, u64)>; 2],
-    /// In the order of arrival. The first one lacks its proof.
+    /// The entries that are held back, in arrival order. The first one lacks its proof.
     held: VecDeque<Held>,
     held_bytes: usize,
     /// Whether the leaders are to be probed now, and when that was last wanted.
@@ -54,25 +57,25 @@ pub(super) struct Inbox {
     probed_us: u64,
 }
 
-/// What the echoes of a shard's leader have said.
+/// What a shard's leader has reported in its answers to probes.
 #[derive(Debug, Default)]
 struct Leader {
-    /// Its last applied entry. Later ones were published after the probe of this time was sent.
+    /// The leader's last applied entry. Later entries were published after the probe of `asked_us` was sent.
     through: (Term, Index),
     asked_us: u64,
     lease: Option<Lease>,
-    /// The last term for which a probe was wanted at once.
+    /// The last term for which an immediate probe was requested.
     probed_in: Term,
 }
 
 #[derive(Debug)]
 struct Lease {
     term: Term,
-    /// When the probe was sent that it answers.
+    /// The send time of the probe whose answer granted the lease.
     asked_us: u64,
-    /// Its worker, while the connection lasts.
+    /// The worker that granted the lease. `None` once the connection has ended.
     source: Option<Source>,
-    /// The last probe of any kind that this worker has answered. It knows the topics that were subscribed to before.
+    /// The last probe of any kind that the granting worker has answered. It knows all topics subscribed to before then.
     told_us: u64,
 }
 
@@ -99,7 +102,8 @@ enum Verdict {
 }
 
 impl Lease {
-    /// The leader counts a whole election timeout, from a later moment. The rest is a margin for the drift of clocks.
+    /// Whether the lease is valid at `at_us`. The leader counts a whole election timeout from a later moment; the
+    /// remaining quarter is a margin for clock drift.
     fn covers(&self, term: Term, at_us: u64, timeout_us: u64) -> bool {
         self.term == term && at_us < self.asked_us + timeout_us / 4 * 3
     }
@@ -119,7 +123,7 @@ impl Inbox {
         !self.own.is_empty()
     }
 
-    /// So many clients of this worker subscribe to a topic now. Returns how many did before.
+    /// Records that `now` clients of this worker subscribe to a topic. Returns the previous count.
     pub(super) fn subscribed(
         &mut self,
         post: &mut impl Post,
@@ -133,7 +137,8 @@ impl Inbox {
             self.subscribed_us.remove(topic);
         } else if before == 0 {
             self.subscribed_us.insert(topic.clone(), probed_us);
-            // Nothing has checked the order of these entries, and they are older than the subscription.
+            // Drop held entries that had no subscribers: their order was never checked, and they predate the
+            // subscription.
             for entry in self.held.iter().filter(|entry| !entry.has_subscribers) {
                 self.held_bytes -= bytes_of(&entry.published);
             }
@@ -145,8 +150,8 @@ impl Inbox {
         before
     }
 
-    /// Takes the next entry of a shard. `sending` is missing before the cluster keeps this order. `confirmed_us` is the last
-    /// probe that has confirmed subscriptions (E4).
+    /// Delivers or holds back the next entry of a shard. `sending` is `None` in cluster versions without message
+    /// ordering. `confirmed_us` is the last probe that confirmed subscriptions (E4).
     pub(super) fn take(
         &mut self,
         post: &mut impl Post,
@@ -171,7 +176,7 @@ impl Inbox {
             match self.judge(now_us, post.election_timeout_us(), &published, sending, newest_us) {
                 Verdict::InOrder => {}
                 Verdict::InDoubt(found) => doubt = Some(found),
-                // It was published before SUBSCRIBE was confirmed, so no subscriber has a claim to it.
+                // The entry was published before SUBSCRIBE was confirmed, so it can be dropped.
                 Verdict::MayBeOvertaken if confirmed_us <= oldest_us => return,
                 Verdict::MayBeOvertaken => {
                     self.close(post);
@@ -200,7 +205,8 @@ impl Inbox {
         }
     }
 
-    /// Looks for a proof that no later message has overtaken an entry. `subscribed_us` is that of its newest topic.
+    /// Looks for a proof that no later message has overtaken an entry. `subscribed_us` is when the newest matching
+    /// topic was subscribed to.
     fn judge(
         &mut self,
         now_us: u64,
@@ -224,7 +230,7 @@ impl Inbox {
             return Verdict::InOrder;
         };
         if (published.term, published.index) <= leader.through {
-            // It was missing when the leader answered a probe, and may be of any age.
+            // The entry was already applied when the leader answered a probe, so it may be of any age.
             return Verdict::MayBeOvertaken;
         }
         let margin_us = u64::from(leader.through.0 != sending.term) * DEPOSED_TIMEOUTS * timeout_us;
@@ -258,7 +264,7 @@ impl Inbox {
         })
     }
 
-    /// A shard has logged that it no longer waits for this store.
+    /// Handles a shard's log entry that says that it has stopped waiting for this store.
     pub(super) fn overdue(&mut self, post: &mut impl Post, shard: ShardId) {
         if let Some(leader) = self.leaders.get_mut(&shard) {
             leader.lease = None;
@@ -269,7 +275,8 @@ impl Inbox {
         }
     }
 
-    /// Takes an echo in which no gap is left unreported (E5). Its leaders have sent every `Publication::Overdue` before it.
+    /// Handles an answer to a probe, after it was checked for gaps (E5). Its leaders have sent every
+    /// `Publication::Overdue` before it.
     pub(super) fn echoed(&mut self, post: &mut impl Post, from: StoreId, echo: &Echo, grants_lease: bool) {
         let (source, asked_us) = (Some((from, echo.worker)), echo.probe.sent_us);
         let leases = self
@@ -342,13 +349,13 @@ impl Inbox {
         }
     }
 
-    /// Has the driver disconnect the subscribers. It does so before it looks at any message.
+    /// Tells the driver to disconnect the subscribers, which it does before it delivers any further message.
     pub(super) fn close(&mut self, post: &mut impl Post) {
         post.notify(Notice::MessagesLost);
         self.start_over(post);
     }
 
-    /// No subscriber is left who has had a message.
+    /// Resets the ordering state, once no subscriber remains that has received a message.
     fn start_over(&mut self, post: &mut impl Post) {
         self.held
             .drain(..)

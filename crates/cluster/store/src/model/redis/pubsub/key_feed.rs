@@ -1,4 +1,7 @@
-//! The keys that the leaders of a worker change, and the stores that want to hear of them (E6).
+//! The sending side of invalidations for client-side caching (E6).
+//!
+//! A worker's leaders report the keys that they change to every store that has recently asked in a probe. Reports are
+//! numbered for each receiver, so that it can detect a lost one: see `key_sources`.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +12,10 @@ use quorate_storage::StoreId;
 use crate::api::{Notice, RequestId};
 use crate::pending::waiters::Waiter;
 
-/// The most bytes of names in one report. Beyond that it says that any key may have changed.
+/// The most bytes of key names in one report. A larger report says instead that any key may have changed.
 const REPORT_BYTES_MAX: usize = 1 << 20;
 
-/// What one batch has changed.
+/// The keys that one run of applied entries has changed.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     writes: Vec<Write>,
@@ -23,9 +26,9 @@ pub(crate) struct Report {
 #[derive(Debug)]
 struct Write {
     keys: Vec<Bytes>,
-    /// Its request, if a client of this worker has made it.
+    /// The write's request, if it came from a client of this worker.
     request: Option<RequestId>,
-    /// Who has forwarded it, and under which id.
+    /// The store that forwarded the write, and the id that it used.
     forward: Option<(StoreId, u64)>,
 }
 
@@ -37,7 +40,7 @@ impl Report {
             Some(Waiter::Client(ticket)) => (Some(ticket.id), None),
             Some(Waiter::Session(routed)) => (Some(routed.ticket().id), None),
             Some(Waiter::Peer { store, id }) => (None, Some((*store, *id))),
-            // The SETs of a client that tracks keys are never bundled.
+            // The SETs of a client that tracks keys never go into a SET batch.
             Some(Waiter::None | Waiter::SetBatch(_)) | None => (None, None),
         };
         match keys.filter(|_| self.bytes <= REPORT_BYTES_MAX) {
@@ -55,7 +58,7 @@ impl Report {
         self.writes.is_empty() && !self.is_of_all_keys
     }
 
-    /// As a store is sent it.
+    /// The report as it is sent to a store. `None` stands for all keys.
     pub(super) fn entries_for(&self, store: StoreId) -> Option<Vec<ChangedKeys>> {
         let entry = |write: &Write| ChangedKeys {
             forward: write.forward.and_then(|(by, id)| (by == store).then_some(id)),
@@ -64,7 +67,7 @@ impl Report {
         (!self.is_of_all_keys).then(|| self.writes.iter().map(entry).collect())
     }
 
-    /// As this worker's driver gets it.
+    /// The report as notices for this worker's driver. `None` stands for all keys.
     pub(super) fn notices(&self) -> Option<Vec<Notice>> {
         let notice = |write: &Write| Notice::KeysChanged {
             keys: write.keys.clone(),
@@ -74,10 +77,10 @@ impl Report {
     }
 }
 
-/// Who gets the reports.
+/// The stores that receive reports.
 #[derive(Debug, Default)]
 pub(super) struct KeyFeed {
-    /// When each of them has last asked.
+    /// When each store last asked for reports.
     asked_us: BTreeMap<StoreId, u64>,
     /// The number of the last report to each store that has ever asked.
     numbers: BTreeMap<StoreId, u64>,
@@ -91,7 +94,7 @@ impl KeyFeed {
 
     pub(super) fn asked(&mut self, store: StoreId, now_us: u64) {
         if self.asked_us.insert(store, now_us).is_none() {
-            // This number stands for what the store was not sent.
+            // Skip a number, so that the store notices the reports that it was not sent.
             *self.numbers.entry(store).or_default() += 1;
         }
     }

@@ -1,4 +1,8 @@
-//! Whether a worker has heard of every change of a key (E7). Each method returns whether it may have missed one.
+//! The receiving side of invalidations for client-side caching: detects that a changed key may have gone unreported
+//! (E7).
+//!
+//! That happens when a report is lost, or a leader changes, disconnects or falls silent. Each method returns true in
+//! such a case, and the clients must then drop their whole caches.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +14,10 @@ use quorate_storage::{ShardId, StoreId};
 /// A store and one of its workers.
 pub(super) type Source = (StoreId, u8);
 
-/// Invariant: `numbers` has the source of each leader.
+/// The workers and leaders that report to this worker. Invariant: `numbers` has the source of each leader.
 #[derive(Debug, Default)]
 pub(super) struct KeySources {
-    /// Of the last report.
+    /// The number of the last report from each source.
     numbers: BTreeMap<Source, u64>,
     leaders: BTreeMap<ShardId, Leader>,
 }
@@ -23,7 +27,7 @@ struct Leader {
     store: StoreId,
     term: Term,
     span: Span,
-    /// When the last probe that it has answered was sent. So a backlog counts as silence.
+    /// The send time of the last probe that the leader has answered, so that a backlog counts as silence.
     asked_us: u64,
 }
 
@@ -46,7 +50,7 @@ impl KeySources {
             if known.is_some_and(|known| known.term > led.term) {
                 continue;
             }
-            // Nobody has reported what a new leader applied as a follower and the old one did not get to send.
+            // A new leader may have applied changes as a follower that the old leader never reported.
             has_missed |= known.is_none_or(|known| known.term != led.term || known.span != led.span);
             let leader = Leader {
                 store,
@@ -67,7 +71,7 @@ impl KeySources {
         self.leaders.len() < before
     }
 
-    /// Whether a part of these spans has no leader that has answered a probe from this time on.
+    /// Whether some part of `spans` has no leader that has answered a probe sent at or after `since_us`.
     #[must_use]
     pub(super) fn is_silent_since(&mut self, since_us: u64, spans: &[Span]) -> bool {
         self.leaders.retain(|_, leader| leader.asked_us >= since_us);

@@ -1,8 +1,10 @@
-//! Probes and their echoes (docs/adr/0018).
+//! Probes, by which a worker finds out whether its subscribers and tracking clients have missed anything
+//! (docs/adr/0018).
 //!
-//! A worker whose clients subscribe or track keys probes all workers of all stores, once in each election timeout. Echoes
-//! travel behind the messages and reports that were sent before them, so they show what is missing. Without such clients
-//! nothing is sent.
+//! A worker with such clients probes all workers of all stores once per election timeout. The answer, an *echo*,
+//! reports how far each replica has applied and published. It travels after the messages and reports sent before it, so
+//! it reveals any that were lost. Echoes also confirm subscriptions and carry the leases that `inbox` needs. Without
+//! such clients no probes are sent.
 
 use quorate_proto::{
     ChangedKeys, Echo, EntryMark, Feature, PeerMessage, Probe, PubSubMessage, Publication, Published,
@@ -23,19 +25,19 @@ use crate::model::post::Post;
 
 /// Election timeouts for which a confirmation waits for a store.
 const CONFIRM_TIMEOUTS: u64 = 2;
-/// Those after which a leader counts as silent.
+/// Election timeouts without an echo after which a leader counts as silent.
 const SILENT_TIMEOUTS: u64 = 4;
-/// Those for which a probe orders changed keys.
+/// Election timeouts for which one probe subscribes its store to changed keys.
 const FEED_TIMEOUTS: u64 = 10;
 
-/// What the store knows of this worker.
+/// The state of this worker that publish/subscribe needs from the store.
 pub(crate) struct Here<'a> {
     pub(crate) now_us: u64,
-    /// How far its replicas have come.
+    /// The progress of the worker's replicas.
     pub(crate) replicas: &'a dyn Fn() -> Vec<ShardProgress>,
     /// The spans that have Redis's keys.
     pub(crate) spans: &'a dyn Fn() -> Vec<Span>,
-    /// The request that it has forwarded under an id.
+    /// Finds the client request that the worker has forwarded under an id.
     pub(crate) forwarded_as: &'a dyn Fn(u64) -> Option<RequestId>,
 }
 
@@ -45,11 +47,11 @@ pub(crate) struct Listening {
     topics: usize,
     gaps: Gaps,
     inbox: Inbox,
-    /// There while clients of this worker track keys.
+    /// `Some` while clients of this worker track keys.
     sources: Option<KeySources>,
     feed: KeyFeed,
     confirmations: Confirmations,
-    /// The time in the last probe, and in the one for the first subscriber.
+    /// The send time of the last probe. `opened_us` is that of the probe for the first subscriber.
     sent_us: u64,
     opened_us: u64,
     /// When the replicas are probed again.
@@ -77,7 +79,7 @@ fn broadcast(post: &mut impl Post, message: &PubSubMessage) -> Vec<StoreId> {
 }
 
 impl Listening {
-    /// E5: see [`Gaps::advance`].
+    /// Disconnects the subscribers if [`Gaps::advance`] finds a gap (E5).
     pub(super) fn check_gap(
         &mut self,
         post: &mut impl Post,
@@ -90,21 +92,21 @@ impl Listening {
         }
     }
 
-    /// E5: see [`Gaps::advance_unchained`].
+    /// Disconnects the subscribers if [`Gaps::advance_unchained`] finds a gap (E5).
     pub(super) fn check_unchained(&mut self, post: &mut impl Post, shard: ShardId, through: (Term, Index)) {
         if self.topics > 0 && self.gaps.advance_unchained(shard, through) {
             self.report_loss(post);
         }
     }
 
-    /// E5: an older store cannot tell what it has published while it was not connected.
+    /// E5: a store of an older version cannot say what it published while disconnected, so messages count as lost.
     pub(super) fn peer_up(&mut self, post: &mut impl Post, store: StoreId) {
         if self.topics > 0 && !post.peer_knows(store, Feature::Probes) {
             self.report_loss(post);
         }
     }
 
-    /// Whether no subscription is confirmed yet, so that none has a claim to what is published by now.
+    /// Whether the first subscription is still unconfirmed. Until then no subscriber is owed a message.
     fn is_opening(&self) -> bool {
         self.confirmations.is_open(self.opened_us)
     }
@@ -145,7 +147,7 @@ impl Listening {
         self.answer_confirmed(post);
     }
 
-    /// E7
+    /// Invalidates all tracked keys if `has_missed` finds that a change may have gone unreported (E7).
     fn check_sources(&mut self, post: &mut impl Post, has_missed: impl FnOnce(&mut KeySources) -> bool) {
         if self.sources.as_mut().is_some_and(has_missed) {
             post.notify(Notice::AllChanged);
@@ -174,9 +176,9 @@ impl Listening {
     }
 }
 
-/// The worker that asks.
+/// Sending probes and handling echoes.
 impl Listening {
-    /// So many clients of this worker subscribe to a topic now. Returns how many did before.
+    /// Records that `now` clients of this worker subscribe to a topic. Returns the previous count.
     pub(super) fn subscribed(&mut self, post: &mut impl Post, topic: &Topic, now: u32) -> u32 {
         self.inbox.subscribed(post, topic, now, self.sent_us)
     }
@@ -187,7 +189,7 @@ impl Listening {
         self.inbox.wants_probe
     }
 
-    /// A topic has another number of subscribers at this worker.
+    /// Updates the number of subscribed topics, and starts gap detection at the first one.
     pub(super) fn count_topic(&mut self, post: &mut impl Post, here: &Here<'_>, before: u32, now: u32) {
         let is_first = self.topics == 0 && now > 0;
         self.topics = self.topics + usize::from(now > 0) - usize::from(before > 0);
@@ -197,7 +199,7 @@ impl Listening {
         }
     }
 
-    /// Whether clients of this worker track keys now.
+    /// Sets whether any client of this worker tracks keys.
     pub(crate) fn track(&mut self, post: &mut impl Post, here: &Here<'_>, is_on: bool) {
         if is_on != self.sources.is_some() {
             self.sources = is_on.then(KeySources::default);
@@ -205,7 +207,7 @@ impl Listening {
         }
     }
 
-    /// E4
+    /// Sends a probe, and answers the request `id` once all workers have echoed it (E4).
     pub(crate) fn confirm(&mut self, post: &mut impl Post, here: &Here<'_>, id: RequestId) {
         self.probe(post, here, Occasion::Confirm(id));
     }
@@ -269,7 +271,7 @@ impl Listening {
 
     pub(super) fn take_progress(&mut self, post: &mut impl Post, replica: &ShardProgress) {
         let through = (replica.term, replica.applied);
-        // At the beginning a follower will do, for a shard that has no leader just now.
+        // Before the first confirmation a follower's progress is accepted too, in case its shard has no leader.
         if replica.leads || self.is_opening() {
             self.check_gap(post, replica.shard, replica.published, through);
         } else {
@@ -277,7 +279,8 @@ impl Listening {
         }
     }
 
-    /// E8: passes on what the scripts of an entry have read. They all have one client.
+    /// Tells the driver which keys an entry's scripts have read, for tracking (E8). All reads of an entry have the same
+    /// client.
     fn take_reads(&self, post: &mut impl Post, publications: &[Publication]) {
         let reads = publications.iter().filter_map(|publication| match publication {
             Publication::Read { client, key } => Some((*client, key)),
@@ -308,7 +311,7 @@ impl Listening {
     }
 }
 
-/// The worker that answers.
+/// Answering probes and reporting changes.
 impl Listening {
     pub(super) fn take_probe(
         &mut self,
@@ -351,8 +354,8 @@ impl Listening {
         }
     }
 
-    /// Tells all how far a leader has come. Its successor may have had a snapshot since the last probe, and could not vouch for
-    /// the entries in it.
+    /// Broadcasts a leader's progress before a transfer. Its successor may have installed a snapshot since the last
+    /// probe, and then cannot tell whether the entries in it published anything.
     pub(super) fn announce(&mut self, post: &mut impl Post, progress: ShardProgress) {
         self.take_progress(post, &progress);
         broadcast(post, &PubSubMessage::Handover(progress));
@@ -364,7 +367,7 @@ impl Listening {
         self.feed.is_wanted()
     }
 
-    /// E6: the engine has a batch, and none of its writes is answered yet.
+    /// Reports changed keys, after their rows are written and before any of the writes is answered (E6).
     pub(crate) fn report(&mut self, post: &mut impl Post, report: &Report) {
         if report.is_empty() {
             return;

@@ -1,8 +1,12 @@
-//! The sender's half of the order of messages (E9, E10): a shard's answers wait until the stores with matching subscribers
-//! have its messages. Whatever a client publishes after an answer therefore reaches those stores later.
+//! Message ordering across shards, on the sending side (E9, E10). The receiving side is in `inbox`.
 //!
-//! A store that does not acknowledge in time is *overdue*. Each shard says so in its log before it answers without that store,
-//! so that the store learns of it from whichever replica leads next.
+//! If a client publishes A, gets the reply, and then publishes B through another shard, subscribers must see A first.
+//! So a shard withholds its answers until each store with matching subscribers has acknowledged its messages with a
+//! *receipt*.
+//!
+//! One slow store must not stall all writers. A store that does not acknowledge in time becomes *overdue*, and is not
+//! waited for. Each shard records that in its log before it answers without the store, so that the store learns of it
+//! from whichever replica leads next.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -15,22 +19,22 @@ use crate::pending::waiters::Waiter;
 /// Election timeouts after which a store that is connected and does not acknowledge is overdue. Its last lease was granted in
 /// the first of them and lasts for one, so it has expired by then.
 const OVERDUE_TIMEOUTS: u64 = 2;
-/// Ticks that must find a store late. After a pause of this worker, the receipt may only be waiting to be read.
+/// How many ticks in a row must find a store late. After a pause of this worker, the receipt may simply be unread.
 const LATE_TICKS: u32 = 3;
 
-/// Requests for receipts are named by the time at which they were sent.
+/// The receipts that this worker's shards wait for. A receipt request is identified by its send time.
 #[derive(Debug, Default)]
 pub(crate) struct Receipts {
     stores: BTreeMap<StoreId, Listener>,
-    /// Oldest first. No queue is empty, and the first wait of each lacks a store.
+    /// Each shard's waits, oldest first. No queue is empty, and its first wait still lacks a receipt.
     waits: BTreeMap<ShardId, VecDeque<Wait>>,
-    /// The last request.
+    /// The send time of the last request.
     asked_us: u64,
     /// The stores that the next request goes to.
     to_ask: BTreeSet<StoreId>,
     /// Whether a wait may need an `Op::Overdue` that is not proposed yet.
     may_need_entry: bool,
-    /// Answers that may leave now.
+    /// Answers that are ready to be sent.
     answers: Vec<(Waiter, Outcome)>,
     /// Shards whose last wait has just ended.
     settled: Vec<ShardId>,
@@ -39,28 +43,28 @@ pub(crate) struct Receipts {
 /// A store that has had subscribers.
 #[derive(Debug, Default)]
 struct Listener {
-    /// The last request that each of its workers has answered.
+    /// The last request that each of the store's workers has answered.
     workers: Vec<u64>,
     /// The requests that some worker has not answered, oldest first. Empty while the store is overdue.
     open: VecDeque<u64>,
     late_ticks: u32,
-    /// The first tick at which it was not connected.
+    /// The time of the first tick that found the store disconnected.
     down_us: Option<u64>,
     overdue: Option<Overdue>,
 }
 
 #[derive(Debug, Default)]
 struct Overdue {
-    /// When each shard was last asked to propose its `Op::Overdue`.
+    /// When each shard was last asked to propose an `Op::Overdue` for the store.
     proposed_us: BTreeMap<ShardId, u64>,
-    /// The shards that have applied it, with the term for which it counts.
+    /// The shards that have applied that entry, with the term in which it is valid.
     logged: BTreeMap<ShardId, Term>,
 }
 
 /// Entries of one shard whose messages were sent together.
 #[derive(Debug)]
 struct Wait {
-    /// Only a later request covers these entries.
+    /// Only a request sent after this time covers these entries.
     after_us: u64,
     last: (Term, Index),
     /// The stores that have not acknowledged.
@@ -69,7 +73,7 @@ struct Wait {
     answers: Vec<(Waiter, Outcome, u64)>,
 }
 
-/// What a request is told in place of an answer that cannot be released.
+/// The outcome for a request whose withheld answer cannot be released.
 fn unanswered(waiter: Waiter, reason: UnknownReason) -> (Waiter, Outcome) {
     match &waiter {
         Waiter::Client(ticket) if !ticket.write => (waiter, Outcome::Busy),
@@ -77,14 +81,14 @@ fn unanswered(waiter: Waiter, reason: UnknownReason) -> (Waiter, Outcome) {
     }
 }
 
-/// What entries publish, and who waits for it.
+/// Withholding and releasing answers.
 impl Receipts {
     pub(super) fn is_overdue(&self, store: StoreId) -> bool {
         self.stores.get(&store).is_some_and(|of| of.overdue.is_some())
     }
 
-    /// The messages of an entry were sent, and these stores have subscribers for them. `led` is the term in which the replica
-    /// here leads, if it does.
+    /// Records that an entry's messages were sent, and that `stores` have subscribers for them. `led` is the local
+    /// replica's term, if it leads.
     pub(super) fn sent(
         &mut self,
         shard: ShardId,
@@ -154,7 +158,7 @@ impl Receipts {
         self.waits.values().flatten().any(|wait| !wait.answers.is_empty())
     }
 
-    /// Ends the waits that lack no store any more.
+    /// Ends the waits that have all their receipts, in order.
     fn release(&mut self) {
         self.waits.retain(|shard, waits| {
             let ended = waits.iter().take_while(|wait| wait.stores.is_empty()).count();
@@ -166,7 +170,8 @@ impl Receipts {
         });
     }
 
-    /// Answers the writes whose deadline has passed as unknown. A success would promise an order that nothing ensures yet.
+    /// Answers the writes whose deadline has passed as unknown. Reporting success would imply an order that is not yet
+    /// ensured.
     pub(crate) fn end_answers(&mut self, reason: UnknownReason, has_passed: impl Fn(u64) -> bool) {
         for wait in self.waits.values_mut().flatten() {
             let ended = wait.answers.extract_if(.., |answer| has_passed(answer.2));
@@ -175,8 +180,8 @@ impl Receipts {
         }
     }
 
-    /// The replica here cannot log that a store is overdue, because it no longer leads. Writes under a session are sent again,
-    /// and get their answers from the next leader.
+    /// Ends a shard's waits, because the local replica has lost leadership and cannot log that a store is overdue.
+    /// Writes with a session are retried, and get their answers from the next leader.
     pub(crate) fn give_up(&mut self, shard: ShardId) {
         let waits = self.waits.remove(&shard).into_iter().flatten();
         let unknown = |(waiter, _, _)| unanswered(waiter, UnknownReason::LeaderChanged);
@@ -184,7 +189,7 @@ impl Receipts {
             .extend(waits.flat_map(|wait| wait.answers).map(unknown));
     }
 
-    /// Whether one of the three methods below has something for the store.
+    /// Whether `take_answers`, `take_settled` or `take_overdue` may return something.
     #[inline]
     pub(super) fn has_output(&self) -> bool {
         self.may_need_entry || !self.answers.is_empty() || !self.settled.is_empty()
@@ -221,7 +226,7 @@ impl Receipts {
         due
     }
 
-    /// A shard that is led here in this term has applied an `Op::Overdue`.
+    /// Stops waiting for a store, because a shard that is led here in `term` has applied its `Op::Overdue`.
     pub(super) fn logged(&mut self, shard: ShardId, term: Term, store: StoreId) {
         // A store that has caught up meanwhile may hold a new lease.
         let Some(overdue) = self.stores.get_mut(&store).and_then(|of| of.overdue.as_mut()) else {
@@ -282,7 +287,7 @@ impl Receipts {
         }
         let answered = listener.open.partition_point(|sent_us| *sent_us <= answered_us);
         listener.open.drain(..answered);
-        // A store that still lags would soon hold up the writers again.
+        // Only a prompt receipt ends the overdue state: a store that still lags would soon stall the writers again.
         if answered_us + timeout_us > now_us {
             listener.overdue = None;
         }
@@ -294,7 +299,7 @@ impl Receipts {
         self.release();
     }
 
-    /// E10: whether this worker can promise to wait for a store throughout the next election timeout.
+    /// Whether this worker can guarantee to wait for a store throughout the next election timeout (E10).
     pub(super) fn grants_lease(&self, store: StoreId, now_us: u64, timeout_us: u64) -> bool {
         self.stores.get(&store).is_none_or(|listener| {
             let oldest_us = listener.open.front();
@@ -309,16 +314,16 @@ impl Receipts {
         }
     }
 
-    /// The connection to a store with subscribers has ended.
+    /// Starts tracking a store with subscribers whose connection has ended, so that it can become overdue.
     pub(super) fn listener_down(&mut self, store: StoreId) {
         self.stores.entry(store).or_default();
     }
 
-    /// Finds the stores that are overdue, and asks again all that owe a receipt.
+    /// Marks the stores that are overdue, and schedules a new request to each store that owes a receipt.
     pub(super) fn tick(&mut self, now_us: u64, timeout_us: u64, is_connected: impl Fn(StoreId) -> bool) {
         for (store, listener) in &mut self.stores {
             let is_connected = is_connected(*store);
-            // It has got no lease since then.
+            // A disconnected store gets no new lease, so its last one has expired after one election timeout.
             let is_gone = !is_connected && *listener.down_us.get_or_insert(now_us) + timeout_us <= now_us;
             let oldest_us = listener.open.front();
             let is_late = oldest_us.is_some_and(|sent_us| sent_us + OVERDUE_TIMEOUTS * timeout_us <= now_us);

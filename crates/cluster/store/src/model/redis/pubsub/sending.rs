@@ -1,4 +1,4 @@
-//! The ways of a message to other stores and workers.
+//! Helpers that send a publish/subscribe message to one store, to all stores, or to this store's other workers.
 
 use quorate_proto::{Feature, PeerMessage, PubSubMessage};
 use quorate_storage::StoreId;
