@@ -1,7 +1,7 @@
-//! Views of shards that backups read, a page each time they ask (B1).
+//! The snapshots (*views*) of shards that backups read, one page per request (B1).
 //!
-//! A view is taken like any other read, so it is linearizable. From then on it needs no replica: it is served after the shard
-//! was split, has got another leader or has left this store.
+//! A view is opened like any other read, so it is linearizable. After that it needs no replica: it stays readable if
+//! the shard splits, changes its leader or leaves this store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,9 +20,9 @@ use super::verdicts::Served;
 use crate::pending::jobs::JobKind;
 use crate::shared::Shared;
 
-/// The most that are kept of one shard. Each holds on to memtables and files of the engine.
+/// The most open views of one shard. Each pins memtables and files of the engine.
 const VIEWS_MAX: usize = 16;
-/// Microseconds after which one is let go that nobody has asked for.
+/// A view that is not used for this long is closed.
 const IDLE_US_MAX: u64 = 60_000_000;
 
 /// The views that are open.
@@ -35,16 +35,16 @@ pub(crate) struct BackupViews {
 struct Opened {
     snapshot: Snapshot,
     moment: Moment,
-    /// Only jobs lock it.
+    /// Only background jobs take this lock.
     pages: Shared<Pages>,
     asked_us: u64,
-    /// A batch has opened it and may have been dropped: no client has asked for it yet.
+    /// Whether a cross-shard batch opened the view and no client has used it yet. The batch may have been aborted.
     is_unclaimed: bool,
 }
 
 struct Pages {
     read: u64,
-    /// Where the last of those begins, and where the next one does.
+    /// Where the last page that was read begins, and where the next one does.
     last: Option<Place>,
     next: Option<Place>,
 }
@@ -63,7 +63,8 @@ pub(crate) enum Place {
 }
 
 impl BackupViews {
-    /// `first` must differ between processes, so that none takes another's number for its own.
+    /// `first` seeds the view numbers. It must differ between processes, so that none mistakes another's view for its
+    /// own.
     pub(crate) fn new(store: StoreId, first: u64) -> Self {
         Self {
             store,
@@ -72,7 +73,7 @@ impl BackupViews {
         }
     }
 
-    /// Takes a view of a shard that is at this moment.
+    /// Opens a view of a shard whose applied state `moment` describes.
     pub(crate) fn open(
         &mut self,
         engine: &dyn Engine,
@@ -107,7 +108,7 @@ impl BackupViews {
         self.open.insert(number, opened);
         let (mut reply, mut bytes) = (ReplyWriter::default(), Vec::new());
         encode_moment(&mut bytes, &moment);
-        // An older tool refuses the long form. It would leave out what was given away.
+        // An older backup tool refuses the long reply, as it should: it would omit the databases that were split off.
         let is_long = by == Opener::Batch || given_away != UnsplittableSet::NONE;
         reply.array(if is_long { 4 } else { 2 });
         reply.int(number);
@@ -142,7 +143,7 @@ impl BackupViews {
         Some(Served::answer(Answer::Ok))
     }
 
-    /// Lets those go whose client has gone.
+    /// Closes the views that have been idle for too long.
     pub(crate) fn tick(&mut self, now_us: u64) {
         self.open
             .retain(|_, opened| now_us.saturating_sub(opened.asked_us) < IDLE_US_MAX);

@@ -1,4 +1,4 @@
-//! What the store lends a model.
+//! The state that the store passes to a data model when it serves a request, applies entries or ticks.
 
 use bytes::Bytes;
 use quorate_member::Member;
@@ -18,18 +18,19 @@ use crate::pending::waiters::PendingRead;
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::time::Times;
 
-/// If a command changes more keys, clients drop their whole caches. The reactor would take too long to name each.
+/// If a command changes more keys than this, tracking clients drop their whole caches. Naming each would stall the
+/// reactor.
 const TRACKED_KEYS_MAX: usize = 16_384;
 
-/// A shard at this replica. A model can change none of it.
+/// A read-only view of a shard's state at this replica.
 pub(crate) struct ShardState<'a> {
     pub(crate) descriptor: &'a Descriptor,
     pub(crate) applied: &'a Applied,
     pub(crate) sessions: &'a SessionTotals,
     pub(crate) raft: &'a Member<PendingRead>,
-    /// Writes of this turn that the core does not have yet.
+    /// The number of writes accepted in this iteration of the event loop and not yet proposed to Raft.
     pub(crate) unproposed: usize,
-    /// The highest stamp of a proposal (T1).
+    /// The highest timestamp that a proposal has had (T1).
     pub(crate) stamp_ms: u64,
     pub(crate) is_being_rebuilt: bool,
 }
@@ -60,7 +61,7 @@ pub(crate) struct Context<'a> {
     pub(crate) times: Times,
     /// The version of the cluster that is in force.
     pub(crate) cluster_version: u16,
-    /// To read, and to take views of.
+    /// The storage engine, for reads and snapshots.
     pub(crate) engine: &'a dyn Engine,
     pub(crate) services: &'a mut Services,
     pub(crate) machine: &'a mut dyn StateMachine,
@@ -96,13 +97,13 @@ impl Context<'_> {
     }
 }
 
-/// What a shard's entries are applied to.
+/// The transaction and side effects of a run of entries that is being applied.
 pub(crate) struct Applying<'a> {
     pub(crate) txn: Txn<'a>,
     pub(crate) notes: Vec<Note>,
     /// Whether a key was converted. From then on each command needs a journal.
     pub(crate) has_converted: bool,
-    /// A job has none.
+    /// The controller's state machine. `None` in a background job.
     pub(super) machine: Option<&'a mut dyn StateMachine>,
     pub(super) key_events: KeyEvents,
     /// The entry of the command that is being applied.
@@ -126,13 +127,14 @@ impl<'a> Applying<'a> {
         }
     }
 
-    /// Writes what follows from the rows of all entries together.
+    /// Updates the key statistics, once for all entries of the run.
     #[inline]
     pub(crate) fn settle(&mut self, descriptor: &Descriptor) -> Result<(), EngineError> {
         kv::key_stats::settle(&mut self.txn, descriptor.spaces())
     }
 
-    /// A command is next, at the shard's time. Its session may have the answer already.
+    /// Begins a command at the shard's time `stamp_ms`. Also called for a duplicate whose session already has the
+    /// answer.
     #[inline]
     pub(crate) fn begin_command(&mut self, (index, term): (Index, Term), stamp_ms: u64, command: &Command) {
         let wall_ms = command.wall_ms().unwrap_or(stamp_ms);
@@ -156,19 +158,19 @@ impl<'a> Applying<'a> {
     ) -> Result<Option<Vec<Bytes>>, EngineError> {
         let rows = self.txn.end_journal(begun);
         if self.has_converted {
-            // V1: a write must not hide behind a conversion.
+            // V1: a key that was both converted and written must still break its watches.
             self.notes.retain(|note| !matches!(note, Note::Hidden(kv::watches::Hidden::Converted(row)) if rows.contains(row)));
         }
         Ok(kv::changed_keys(&self.txn, of.sessions, &rows)?.filter(|keys| keys.len() <= TRACKED_KEYS_MAX))
     }
 }
 
-/// What a batch changes in a shard.
+/// The rows that a run of entries changes in a shard.
 pub(crate) struct Changes<'a> {
     pub(super) rows: &'a [(Bytes, Option<Bytes>)],
-    /// Whether it has emptied the shard.
+    /// Whether the run has emptied the shard.
     pub(super) has_flushed: bool,
-    /// Whether it has written deadlines.
+    /// Whether the run has written expiry deadlines.
     pub(super) needs_sweep: bool,
 }
 
@@ -183,10 +185,10 @@ impl<'a> Changes<'a> {
     }
 }
 
-/// A moment for background work.
+/// The inputs for one tick of background work.
 #[derive(Clone, Copy)]
 pub(crate) struct Tick {
-    /// Rises by one each time. It differs between shards, so that their work is spread.
+    /// Rises by one with each tick. It is offset between shards, to spread their work.
     pub(crate) number: u64,
     /// The time that removals may trust: see `SteadyClock`.
     pub(crate) steady_ms: u64,

@@ -1,4 +1,4 @@
-//! The controller's model: its commands and queries go to its state machine.
+//! The model of shard 0: passes the controller's commands and queries to its state machine.
 
 use quorate_proto::{ControlCommand, Op, Outcome, Query};
 

@@ -35,14 +35,14 @@ use crate::records::descriptor::{Applied, Descriptor};
 
 /// What a replica keeps in memory for its data model.
 pub(crate) enum Model {
-    /// Shard 0. It has no span, but keeps the keys of requests that name it by its id. By those the simulator judges its
-    /// reads and writes like any other shard's.
+    /// Shard 0. It has no span, but stores the keys of requests that address it by id. The simulator uses those to
+    /// check its reads and writes like any other shard's.
     Controller(Redis),
     Redis(Redis),
     /// A shard of `raw` or `txn`. It has no sequencer and no background work.
     Ordered(KeySpace),
-    /// The log of decisions. Its leader's work is that of [`Coordinator`](super::coordinator::Coordinator).
-    /// No applied entry behind this one has published anything.
+    /// The log of commit decisions. Its leader runs the [`Coordinator`](super::coordinator::Coordinator). No applied
+    /// entry after the given one has published anything.
     Coordinator(EntryMark),
 }
 
@@ -114,7 +114,7 @@ impl Model {
             )
     }
 
-    /// Completes and checks a write by what only the leader knows.
+    /// Completes and checks a write with what only the leader knows.
     #[inline]
     pub(crate) fn admit(&self, context: &Context<'_>, op: &mut Op) -> Admission {
         match (self, op) {
@@ -136,8 +136,8 @@ impl Model {
         op
     }
 
-    /// Applies a command at the shard's time. Rows and answer depend only on the state and the entry. In the model it
-    /// changes only what [`Model::forget_cached`] drops, because it may be undone, or run on a copy.
+    /// Applies a command at the shard's time. Rows and answer depend only on the state and the entry. The command may
+    /// be undone or run on a copy, so it changes nothing in the model except what [`Model::forget_cached`] drops.
     #[inline]
     pub(crate) fn apply(
         &mut self,
@@ -197,20 +197,21 @@ impl Model {
         })
     }
 
-    /// Whether its commands change only rows. The controller's change its machine too, after which they read nothing.
+    /// Whether commands change only rows. The controller's also change its state machine, after which they read
+    /// nothing.
     #[inline]
     pub(crate) fn can_be_undone(&self) -> bool {
         !matches!(self, Self::Controller(_))
     }
 
-    /// Drops its copies of rows, because entries were undone or applied elsewhere.
+    /// Drops cached rows, because entries were undone or applied on another thread.
     pub(crate) fn forget_cached(&mut self, of: &Descriptor) {
         if let Some(keys) = self.keys_mut() {
             keys.forget_cached(of);
         }
     }
 
-    /// The command that has left this note takes effect.
+    /// Applies a note to the in-memory state, when the command that left it takes effect.
     pub(crate) fn take_note(&mut self, outbox: &mut Outbox, shard: &ShardState<'_>, note: Note) {
         match (self, note) {
             (Self::Controller(keys) | Self::Redis(keys), note) => keys.take_note(outbox, shard, note),
@@ -246,7 +247,7 @@ impl Model {
         }
     }
 
-    /// No applied entry behind this one has published anything.
+    /// No applied entry after the returned one has published anything.
     pub(crate) fn last_published(&self) -> EntryMark {
         match self {
             Self::Coordinator(last) => *last,
@@ -293,7 +294,8 @@ impl Model {
         Ok(Served::Job(reading, JobKind::after(view)))
     }
 
-    /// Goes on with what a reading has found. The replica has led ever since the view was taken, and was not split.
+    /// Finishes a read with the result of its `Reading`. The replica has led since the snapshot was taken, and has not
+    /// split.
     pub(crate) fn conclude(
         &mut self,
         context: &mut Context<'_>,
@@ -335,19 +337,20 @@ impl Model {
             .map_or(Some(u64::MAX), |keys| keys.next_sweep_ms(shard))
     }
 
-    /// Whether its leader may still find large keys in old forms.
+    /// Whether the leader may still find large keys in old encodings.
     pub(crate) fn is_converting(&self) -> bool {
         matches!(self, Self::Redis(keys) if keys.is_converting())
     }
 
-    /// The writes that it has asked for may never be applied.
+    /// Reports that the proposed background writes may never be applied.
     pub(crate) fn proposals_failed(&mut self) {
         if let Some(keys) = self.keys_mut() {
             keys.proposals_failed();
         }
     }
 
-    /// The shard's state is that of a snapshot now. Only by its first one does a new replica learn its model.
+    /// Resets the model after a Raft snapshot was installed. A new replica learns its model only from its first
+    /// snapshot.
     pub(crate) fn snapshot_installed(&mut self, of: &Descriptor, applied: Applied) {
         match self.keys_mut() {
             _ if of.span.as_unsplittable() == Some(Unsplittable::Coordinator) => {

@@ -1,4 +1,4 @@
-//! The reads that a follower can serve: those that need nothing but the applied rows (R6).
+//! Follower reads: which reads need nothing but the applied rows, and how a follower serves them (R6).
 
 use quorate_model_redis::{self as kv, KeyCounts, Read, ReadTime};
 use quorate_proto::{Answer, ForwardBody, Query, RunIn};
@@ -28,7 +28,7 @@ pub(crate) fn suits_follower(body: &ForwardBody) -> bool {
     }
 }
 
-/// [`serve_as_follower`] for a job.
+/// Prepares [`serve_as_follower`] for a background job.
 pub(crate) fn reading_as_follower(
     engine: &dyn Engine,
     descriptor: &Descriptor,
@@ -44,7 +44,7 @@ pub(crate) fn reading_as_follower(
     })
 }
 
-/// Answers such a read; `None` if it turns out to need the leader.
+/// Answers a follower read. Returns `None` if it turns out to need the leader.
 pub(crate) fn serve_as_follower(
     view: &dyn View,
     descriptor: &Descriptor,

@@ -1,4 +1,4 @@
-//! The rows that a shard leaves behind, of every kind that a model writes.
+//! Finds the engine ranges to delete after a shard was flushed or removed, for every kind of row that a model writes.
 
 use std::collections::BTreeSet;
 
@@ -17,8 +17,8 @@ use crate::records::descriptor::Descriptor;
 pub(crate) enum Garbage {
     /// A range of keys in a space.
     Keys(Space, (Vec<u8>, Vec<u8>)),
-    /// The entries of these spans in the expiry index. The index is not sorted by slot, so all of it is scanned, from
-    /// behind this engine key if there is one.
+    /// The entries of these spans in the expiry index. The index is not sorted by slot, so all of it is scanned,
+    /// starting after the given engine key if there is one.
     Expiry(Space, Vec<Span>, Option<Bytes>),
 }
 
@@ -165,7 +165,7 @@ impl Garbage {
     }
 }
 
-/// The space of a key of the engine: four bytes behind the kind (see `kv`).
+/// The space of an engine key: the four bytes after the kind (see `kv`).
 fn space_of(key: &[u8]) -> Option<Space> {
     Some(Space(u32::from_be_bytes(key.get(1..5)?.try_into().ok()?)))
 }

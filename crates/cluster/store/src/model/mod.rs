@@ -1,25 +1,26 @@
-//! What requests and entries mean. This is the only folder that knows a data model (docs/adr/0017).
+//! The data models: what requests and log entries mean. No other part of the store knows a data model (docs/adr/0017).
 //!
-//! Each replica has a [`Model`]. The store routes a request, looks up its session, replicates it or confirms the
-//! leadership, and then asks the model. The model gets the engine to read, a transaction, and the state of its shard. It
-//! returns what the store is to do, and neither proposes nor answers anything itself.
+//! Each replica has a [`Model`]. The store routes a request, looks up its session, replicates it or confirms
+//! leadership, and then calls the model. The model gets the engine, a transaction and the state of its shard. It
+//! returns what the store is to do, and never proposes or replies itself.
 //!
-//! | file | what it has |
+//! | file | contents |
 //! | --- | --- |
-//! | `dispatch` | [`Model`]: all that the store asks about one shard |
-//! | `context`, `verdicts`, `notes` | what a model gets, and what it returns |
-//! | `requests` | what the store asks about a request, wherever its shard is: its address, for example |
-//! | `rows`, `garbage` | a shard's rows of every kind, for snapshots, digests and removal |
-//! | `backup_views` | the views of shards that backups read |
-//! | `reading` | a read that any thread can do |
-//! | `following` | the reads that a follower can serve |
-//! | `services`, `post` | what the models of a worker share, and how that reaches other stores |
-//! | `controller`, [`rsm`] | the controller's model, and the state machine behind it |
-//! | `redis` | Redis's model |
-//! | `ordered` | the model of `raw` and `txn` |
-//! | `coordinator` | the coordinator of transactions over shards |
-//! | `rounds` | what the driver runs beside the store |
-//! | `split_search` | where to split a shard |
+//! | `dispatch` | [`Model`]: the interface between a replica and its model |
+//! | `context`, `verdicts`, `notes` | a model's inputs and outputs |
+//! | `requests` | properties of a request that need no replica, such as its address |
+//! | `rows`, `garbage` | all rows of a shard, for snapshots, digests and deletion |
+//! | `backup_views` | the snapshots that backups read |
+//! | `reading` | a read that can run on any thread |
+//! | `following` | follower reads |
+//! | `services`, `messenger` | state that a worker's models share, and how it reaches other stores |
+//! | `controller`, [`rsm`] | the controller's model, and the interface to its state machine |
+//! | `redis` | the Redis model |
+//! | `ordered` | the model of the `raw` and `txn` key spaces |
+//! | `coordinator` | the coordinator of cross-shard transactions |
+//! | `rounds` | the work that the driver runs on script threads |
+//! | `split_search` | finding where to split a shard |
+//! | `unsplittables` | moving a Redis database to a dedicated shard |
 
 mod backup_views;
 mod context;

@@ -1,6 +1,7 @@
-//! What a replica's memory must learn of applied commands, and their rows do not show.
+//! Side effects of applied commands on a replica's in-memory state.
 //!
-//! A command may be undone, or run on another thread. So it leaves notes, which the reactor takes when the rows are written.
+//! A command may be undone, or run on another thread, so it must not change that state directly. It leaves *notes*
+//! instead, which the reactor processes when the rows are written.
 
 use quorate_model_redis::KeyCounts;
 use quorate_model_redis::watches::{self, Before, Hidden};
@@ -16,21 +17,21 @@ pub(crate) enum Note {
     SweptDatabases,
     /// The write with this seed has its answer. Its client may have been blocked.
     Answered(u64),
-    /// Its rows need a newer version of the cluster than its entry shows.
+    /// The command's rows need a newer cluster version than its entry shows.
     Needs(Feature),
-    /// It has flushed or swapped databases, or converted a key.
+    /// The command has flushed or swapped databases, or converted a key.
     Hidden(Hidden),
-    /// What was looked up for the watches. It is the last note of its run.
+    /// The earlier state of watched keys. Always the last note of its run.
     Before(Box<Before>),
-    /// It has changed the coordinator's decisions.
+    /// The command has changed the coordinator's decisions.
     Decided(Box<Decide>),
-    /// What a command that was proposed in this term has found of keys.
+    /// The keyspace hits, misses and the like of a command that was proposed in this term.
     Counted(Term, KeyCounts),
     /// All that an entry has published.
     Published(EntryMark, Vec<Publication>),
 }
 
-/// What a model must know of the state before a run. Any thread can read it.
+/// The rows that must be read from the state before a run of entries, to check watches. Any thread can read them.
 pub(crate) struct Lookups(pub(super) watches::Lookups);
 
 impl Lookups {

@@ -1,4 +1,5 @@
-//! The model of the ordered key spaces. What calls do to keys is in the crate `ordered`; a replica keeps nothing beside them.
+//! The model of the ordered key spaces, `raw` and `txn` (the TiKV API). The crate `ordered` implements the calls; a
+//! replica needs no in-memory state for them.
 
 use std::hash::Hasher as _;
 
@@ -70,7 +71,7 @@ pub(super) fn serve_backup(context: &Context<'_>, start: &Address, step: BackupS
     context.serve_backup(start, step, first)
 }
 
-/// `parent` ends at the border already.
+/// Writes the rows for a split. The span of `parent` already ends at the split key.
 pub(super) fn split_off(
     txn: &mut Txn<'_>,
     parent: &Descriptor,
@@ -85,7 +86,8 @@ pub(super) fn ranges(space: Space, span: &Span) -> Vec<(Vec<u8>, Vec<u8>)> {
     quorate_model_ordered::ranges(shard_in(space, span)).collect()
 }
 
-/// The rows behind `after`, without their space: about `bytes_max` of them, and at least one if any is left.
+/// Exports the rows after `after`, without their space prefix: about `bytes_max` bytes, and at least one row if any is
+/// left.
 pub(super) fn export(
     view: &dyn View,
     space: Space,

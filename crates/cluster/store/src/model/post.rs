@@ -1,4 +1,4 @@
-//! What a model may do beyond its shards.
+//! The interface through which models, mainly for publish/subscribe, reach beyond their own shard.
 
 use bytes::Bytes;
 use quorate_proto::{Feature, PeerMessage, Published, Topic};
@@ -7,10 +7,10 @@ use quorate_storage::engine::EngineError;
 
 use crate::api::{Notice, RequestId};
 
-/// The way to other stores, to the other workers of this one, and to its clients.
+/// Sends messages to other stores, to this store's other workers, and to this worker's clients.
 pub(crate) trait Post {
     fn id(&self) -> StoreId;
-    /// Whether this worker speaks for the whole store.
+    /// Whether this is the first worker, which acts for the whole store.
     fn is_first(&self) -> bool;
     /// Whether the store has other workers.
     fn has_other_workers(&self) -> bool;
@@ -29,7 +29,7 @@ pub(crate) trait Post {
     fn send_if_known(&mut self, to: StoreId, feature: Feature, message: PeerMessage);
     /// Passes a message to the other workers, as if another store had sent it.
     fn pass_to_workers(&mut self, message: PeerMessage);
-    /// Tells them how many clients here subscribed to a topic, and how many do now.
+    /// Tells the other workers that a topic has gone from `before` to `now` subscribers at this one.
     fn tell_subscribers(&mut self, topic: Topic, before: u32, now: u32);
     /// Gives the driver messages for its clients.
     fn deliver(&mut self, published: Published);

@@ -1,4 +1,4 @@
-//! A read that needs nothing but its view, so that any thread can do it (J1).
+//! A read packaged with its snapshot, so that it can run on the reactor or in a background job (J1).
 
 use bytes::Bytes;
 use quorate_model_common::{Budgeted, Spaces, panics};
@@ -8,13 +8,13 @@ use quorate_storage::engine::{Engine, EngineError, Snapshot, View};
 
 type Work = Box<dyn Fn(&dyn View) -> Result<Found, EngineError> + Send>;
 
-/// It can be run again after a postponement.
+/// A snapshot and the function that reads it. It can be run again if an attempt would have blocked.
 pub(crate) struct Reading {
     pub(super) view: Snapshot,
     work: Work,
 }
 
-/// What a [`Reading`] has found. Its last two kinds need the leader's memory: see `Model::conclude`.
+/// The result of a [`Reading`]. `Expired` and `Step` need the leader's in-memory state: see `Model::conclude`.
 pub(crate) enum Found {
     Answer(Answer, KeyCounts),
     /// A follower cannot answer.
@@ -24,18 +24,18 @@ pub(crate) enum Found {
     Step(Step),
 }
 
-/// A step of something that a leader keeps track of.
+/// A partial result that the leader must record before it answers.
 pub(crate) enum Step {
     /// The beginning of a long reply.
     FirstPart(Part, (Spaces, ReadTime)),
     /// The fingerprints of a WATCH, and the marks that its keys got when the view was taken.
     Watched(Answer, Vec<u128>),
-    /// A further part, a page of a listing, or the rows for a hold.
+    /// A further part of a long reply, a page of a listing, or the rows for a `LockSlots`.
     Next(Answer),
 }
 
 impl Reading {
-    /// Reads what the engine holds now.
+    /// Creates a reading on a snapshot of the engine's current state.
     pub(super) fn now(
         engine: &dyn Engine,
         work: impl Fn(&dyn View) -> Result<Found, EngineError> + Send + 'static,
@@ -55,7 +55,7 @@ impl Reading {
         &*self.view
     }
 
-    /// `view` lies over [`Reading::view`]. A panic becomes an error (O4).
+    /// Runs the read. `view` must wrap [`Reading::view`]. A panic becomes an error (O4).
     pub(crate) fn run(&self, view: &Budgeted<'_>) -> Result<Found, EngineError> {
         panics::contain(|| (self.work)(view))
     }

@@ -1,4 +1,5 @@
-//! What the store asks about a request. Its kind tells the model, so no replica is needed.
+//! Properties of a request that the store needs for routing, sessions and admission. They follow from the request
+//! alone, so no replica is needed.
 
 use bytes::Bytes;
 use quorate_model_redis as kv;
@@ -27,13 +28,12 @@ impl Target {
     }
 }
 
-/// Whether it is a write on ordered keys.
 fn is_ordered(op: &Op) -> bool {
     matches!(op, Op::Ordered(_))
 }
 
-/// Whether a lease is not enough for a read. Transactions and the collection of versions write what follows from these
-/// answers, and stored data must never depend on clocks.
+/// Whether a read needs a quorum even under a leader lease. Transactions and MVCC garbage collection write data based
+/// on these answers, and stored data must never depend on clocks.
 #[inline]
 pub(crate) fn needs_quorum(query: &Query) -> bool {
     match query {
@@ -91,26 +91,26 @@ pub(crate) fn address_of_body(body: &ForwardBody) -> Option<Address> {
     }
 }
 
-/// Whether it has a key that does not fit the engine.
+/// Whether a request has a key that is too long for the engine.
 #[inline]
 pub(crate) fn has_too_long_key(body: &ForwardBody) -> bool {
     kv::longest_key(body) > kv::KEY_BYTES_MAX
 }
 
-/// Whether it needs a session even if its leader is here, because it may come back without its operation.
+/// Whether a write needs a session even if its leader is local, because it may be sent back without its operation.
 #[inline]
 pub(crate) fn needs_session(body: &ForwardBody) -> bool {
     matches!(body, ForwardBody::Write(op) if matches!(op, Op::CrossShard(_)) || kv::scripts::scripted(op).is_some())
 }
 
-/// Whether a repeat of this write is harmless without a session. These change the session table themselves, which would
-/// interfere with the recording of their own answer.
+/// Whether a write bypasses the session table. These are harmless to repeat, and some change the table themselves,
+/// which would interfere with recording their own answer.
 #[inline]
 pub(crate) fn is_never_recorded(op: &Op) -> bool {
     matches!(op, Op::ForgetSessions { .. } | Op::ForgetSessionsAt(_)) || is_step_of_batch(op)
 }
 
-/// Whether it is a write that a coordinator sends, and repeats itself if need be.
+/// Whether a write is a step of the two-phase commit, which the coordinator retries itself.
 #[inline]
 pub(crate) fn is_step_of_batch(op: &Op) -> bool {
     matches!(op, Op::Prepare(_) | Op::Finish(_))
@@ -125,7 +125,7 @@ pub(crate) fn slot_of_answer(body: &ForwardBody) -> Option<u16> {
     }
 }
 
-/// Whether it is a read that can be deferred if its answer is too long.
+/// Whether a request is a read that can be deferred if its answer is too long.
 #[inline]
 pub(crate) fn may_be_limited(body: &ForwardBody) -> bool {
     matches!(body, ForwardBody::Read(query) if !matches!(query, Query::Backup(_) | Query::RawBackup { .. }))
@@ -137,13 +137,13 @@ pub(crate) fn fingerprint(op: &Op) -> u64 {
     kv::sessions::fingerprint(op)
 }
 
-/// The question whether a write has run; `None` for one on the whole shard.
+/// Builds the request that asks whether a write has been applied. `None` for a write on the whole shard.
 pub(crate) fn question_about(op: &Op) -> Option<Op> {
     if let (Op::RunIn(_), Some(whole)) = (op, unsplittables::of_op(op)) {
         return Some(Op::SettleAt(whole.address()));
     }
     let key = match op {
-        // The question has to come to the same shard. Databases from 1 on lie at the slot of the empty key, whatever
+        // The question must reach the same shard. Databases from 1 on are stored at the slot of the empty key, whatever
         // their keys are called.
         Op::RunIn(_) | Op::FlushDatabases => Some(Bytes::new()),
         Op::CrossShard(across) => return kv::cross_shard::question_about(across),
@@ -161,7 +161,7 @@ pub(crate) fn prepare_retry(op: &mut Op) {
         .for_each(|(_, verdict)| *verdict = kv::watches::BROKEN);
 }
 
-/// The feature to which a cluster must have switched before it takes this.
+/// The feature that the cluster version must have before this request is accepted.
 #[inline]
 pub(crate) fn feature_of(body: &ForwardBody) -> Option<Feature> {
     let in_database =
@@ -201,11 +201,11 @@ pub(crate) fn frees_space(op: &Op, wall_ms: u64) -> bool {
         | Op::Control(_) => true,
         Op::Ordered(write) => write.frees_space(),
         Op::Prepare(prepare) => prepare.frees_space,
-        // Its slots would stay closed, also for deletes.
+        // Refusing these would leave slots locked, even against deletes.
         Op::Finish(_) | Op::Decide(_) => true,
-        // Closed slots or withheld answers wait for these.
+        // Locked slots or withheld answers wait for these.
         Op::DecideAndPublish { .. } | Op::Overdue(_) => true,
-        // The shards that it writes judge it.
+        // The shards that the transaction writes make their own check.
         Op::CrossShard(_) => true,
         Op::Run(run) => kv::commands::frees_space(&run.commands, wall_ms),
         Op::RunIn(run_in) => kv::commands::frees_space(&run_in.run.commands, wall_ms),
@@ -235,7 +235,8 @@ pub(crate) fn is_on_keys(op: &Op) -> bool {
     op.keys().next().is_some() || is_ordered(op)
 }
 
-/// Adds commands that together read the rows that this one will, and that can be tried out side by side in any state.
+/// Adds commands for prefetching. Together they read the rows that `command` will, and they can be dry-run in parallel
+/// on any state.
 pub(crate) fn add_trials(command: Command, trials: &mut Vec<Command>) {
     let of_key = |key: &Bytes| Command::new(command.stamp_ms, None, Op::Delete { key: key.clone() });
     match &command.op {

@@ -1,4 +1,5 @@
-//! What the driver runs beside the store, on a thread that has an interpreter.
+//! The work that the store hands to the driver, to run on a thread with a Lua interpreter: a shard's scripts, or a pass
+//! over a cross-shard batch.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -42,7 +43,8 @@ impl Rounded {
 }
 
 impl Round {
-    /// What the store must know before it proposes the effects. X3: only then their entries have the wall clock.
+    /// The feature that the cluster needs before script effects are proposed. Only with it do entries carry the wall
+    /// clock (X3).
     pub(crate) const FEATURE: Feature = Feature::Queues;
 
     /// The version of the cluster that is in force.
@@ -54,7 +56,7 @@ impl Round {
         }
     }
 
-    /// Set when the script that runs is to be cut off.
+    /// The flag that is set when the running script must be stopped.
     #[must_use]
     pub fn is_killed(&self) -> Arc<AtomicBool> {
         match &self.0 {

@@ -1,4 +1,5 @@
-//! A shard's rows as a whole. The first byte of a row tells its model, so these need no replica.
+//! Operations on all rows of a shard: size, split, export, import and digest. A row's first byte identifies its model,
+//! so they need no replica.
 
 use bytes::Bytes;
 use quorate_model_common::{Exported, Space, Spaces, Txn};
@@ -35,7 +36,7 @@ pub(crate) fn split_off(
     }
 }
 
-/// Rows behind `after` for a snapshot, without their space: about `bytes_max` of them.
+/// Exports about `bytes_max` bytes of the rows after `after` for a Raft snapshot, without their space prefix.
 pub(crate) fn export(
     view: &dyn View,
     spaces: Spaces,
@@ -45,7 +46,7 @@ pub(crate) fn export(
 ) -> Result<Exported, EngineError> {
     if span.key_space().is_some() {
         let pairs = ordered::export(view, spaces.data, span, after, bytes_max)?;
-        // The session table sorts behind these rows, and comes in further parts.
+        // The session table sorts after these rows, and is exported by later calls.
         if let Some((last, _)) = pairs.last() {
             let more = Some(last.clone());
             return Ok(Exported { pairs, more });
@@ -81,7 +82,7 @@ pub fn digest(view: &dyn View, of: &Descriptor) -> Result<u64, EngineError> {
 ///
 /// # Errors
 ///
-/// The engine's, and damage found in it.
+/// If the engine cannot be read, or the value is damaged.
 pub fn value(view: &dyn View, of: &Descriptor, key: &[u8]) -> Result<Option<Stored>, EngineError> {
     kv::whole_value(view, of.space, key)
 }

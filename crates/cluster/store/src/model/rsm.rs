@@ -1,8 +1,8 @@
-//! The replicated state machine beside the key-value one: shard 0 runs it for the controller.
+//! The interface to the controller's replicated state machine, which shard 0 runs.
 //!
-//! A machine keeps its state in memory and as rows. The rows lie in the shard's part of the engine under a kind of
-//! their own (`kv`), so the batch that carries the applied index, snapshots and digests contain them, and the machine
-//! needs to know of none of these.
+//! A machine keeps its state both in memory and as rows. The rows are stored in the shard's part of the engine, under
+//! their own kind (see `kv`). So they are written atomically with the applied index and included in snapshots and
+//! digests, without the machine knowing of any of these.
 
 use bytes::Bytes;
 use quorate_model_common::{Space, Txn};

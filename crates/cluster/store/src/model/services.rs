@@ -1,4 +1,4 @@
-//! What the models of a worker share, because it outlasts a replica or concerns no single shard.
+//! State that all models of a worker share, because it outlives a replica or belongs to no single shard.
 
 use quorate_model_redis::KeyCounts;
 use quorate_model_redis::commands::count_receivers;
@@ -18,16 +18,18 @@ use crate::shared::Shared;
 pub(crate) struct Services {
     pub(super) cluster: ClusterId,
     pub(crate) pubsub: PubSub,
-    /// Of the shards that were led here, so that each counts once in the cluster.
+    /// Keyspace hits, misses and the like. Writes are counted only at their leader, so that each counts once in the
+    /// cluster.
     pub(crate) key_counts: KeyCounts,
     pub(super) long_replies: LongReplies,
     pub(super) listings: Listings,
-    /// A backup comes back for its view to the node, not to a worker.
+    /// Shared by all workers, because a backup's next request may reach any worker of the node.
     pub(super) backup_views: Shared<BackupViews>,
 }
 
 impl Services {
-    /// Those of the worker with this number, which shares some with the `first`. `first_id` must differ between processes.
+    /// Loads the services of a worker. `first` is the first worker's, with which some are shared. `first_id` must
+    /// differ between processes.
     pub(crate) fn load(
         engine: &dyn Engine,
         identity: Identity,
@@ -39,7 +41,7 @@ impl Services {
             cluster: identity.cluster,
             key_counts: KeyCounts::default(),
             pubsub: PubSub::load(engine)?,
-            // After a split, the question for the rest of a reply may come to another worker.
+            // Numbers differ between workers: after a split, the request for a reply's next part may reach another one.
             long_replies: LongReplies::new(first_id.wrapping_add((worker as u64) << 48)),
             listings: Listings::new(),
             backup_views: match first {
@@ -49,12 +51,12 @@ impl Services {
         })
     }
 
-    /// Answers a request that is not to be routed: a view is read where it was taken, whoever leads its shard by now.
+    /// Answers a request that needs no routing: an invalid write, or a read of a backup view that is open here.
     #[inline]
     pub(crate) fn serve_here(&self, body: &ForwardBody, now_us: u64) -> Option<Served> {
         match body {
             ForwardBody::Read(Query::Backup(query)) => self.backup_views.lock().serve(query.step, now_us),
-            // What is too large reaches neither a peer nor a log.
+            // Refuse an oversized write before it reaches a peer or a log.
             ForwardBody::Write(Op::Ordered(write)) => write
                 .check()
                 .err()
@@ -63,7 +65,7 @@ impl Services {
         }
     }
 
-    /// Counts the keys of a read, unless its answer is too long and it will be made again.
+    /// Returns a read's answer and adds its key counts, unless the answer is too long and the read will be repeated.
     #[inline]
     pub(crate) fn answer_within(
         &mut self,
@@ -78,7 +80,7 @@ impl Services {
         Served::answer(answer)
     }
 
-    /// Adds to a write what only its leader knows: how many get its messages.
+    /// Adds to a write what only its leader knows: how many clients receive its messages.
     #[inline]
     pub(crate) fn complete(&self, op: &mut Op) {
         let commands = match op {
@@ -93,7 +95,7 @@ impl Services {
         }
     }
 
-    /// The engine has a batch of applied entries.
+    /// Sends the messages and invalidations of applied entries, once their rows are written to the engine.
     pub(crate) fn written(&mut self, post: &mut impl Post, now_us: u64, outbox: Outbox) {
         self.key_counts += outbox.led_counts;
         if !outbox.published.is_empty() {
@@ -107,7 +109,7 @@ impl Services {
         }
     }
 
-    /// Lets go of what has been kept for too long.
+    /// Drops the snapshots and messages that have been kept for too long.
     pub(crate) fn tick(&mut self, post: &impl Post, now_us: u64) {
         self.long_replies.tick(now_us);
         self.listings.tick(now_us);

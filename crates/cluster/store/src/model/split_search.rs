@@ -10,8 +10,8 @@ use crate::records::descriptor::Descriptor;
 
 /// Rows of an ordered shard in a slice.
 const SLICE_ROWS: usize = 2_048;
-/// For an operator who waits, slices are larger, and there are no more than fit into a request's time. Keys cannot be
-/// sampled as slots can, so a larger shard is split in the middle of its first part.
+/// When an operator is waiting, slices are larger, and limited to what fits into a request's timeout. Keys cannot be
+/// sampled as slots can, so a larger shard is split in the middle of the part that was scanned.
 const AWAITED_SLICE_ROWS: usize = 16_384;
 const AWAITED_SLICES_MAX: u32 = 32;
 
@@ -63,7 +63,7 @@ impl SplitSearch {
         }
     }
 
-    /// `None` if all data has one address.
+    /// The split point. `None` if all data has one address.
     pub(crate) fn halfway(&self) -> Option<Address> {
         match self {
             Self::Slots(sizes) => sizes.halfway().map(Address::from_slot),

@@ -1,4 +1,7 @@
-//! Key spaces that leave their shard by a split, whole and empty: Redis's databases from 1 on.
+//! Moves one of the Redis databases from 1 on to a dedicated shard.
+//!
+//! These databases start out in the shard that has slot 0. A split can give one of them a shard of its own, but only as
+//! a whole and while it is empty. The old shard records which databases it has given away.
 
 use quorate_model_common::{Space, Txn};
 use quorate_model_redis::{DATABASES_SLOT, dedicated};
@@ -8,7 +11,8 @@ use quorate_storage::engine::{EngineError, View, WriteBatch};
 
 use crate::records::descriptor::Descriptor;
 
-/// The one that a request follows, if it has left.
+/// The unsplittable key space that a request belongs to, if any. The request is routed there once it has a dedicated
+/// shard.
 pub(crate) fn of_body(body: &ForwardBody) -> Option<Unsplittable> {
     match body {
         ForwardBody::Write(op) => of_op(op),
@@ -25,7 +29,7 @@ pub(crate) fn of_query(query: &Query) -> Option<Unsplittable> {
     dedicated::unsplittable_of_query(query)
 }
 
-/// Those that have left a shard, by the rows in its space.
+/// Reads which databases a shard has given away.
 pub(crate) fn given_away(view: &dyn View, space: Space) -> Result<UnsplittableSet, EngineError> {
     dedicated::given_away(view, space)
 }
@@ -35,7 +39,7 @@ pub(crate) fn row_of_given_away(space: Space) -> Vec<u8> {
     dedicated::row_of_given_away(space)
 }
 
-/// Whether a split at this address would take one out of the shard.
+/// Whether a split at this address would take a database out of the shard.
 pub(crate) fn lies_in(shard: &Descriptor, border: &Address) -> bool {
     shard.span.slots().contains(&DATABASES_SLOT)
         && Unsplittable::database_at(border.slot())
@@ -75,7 +79,8 @@ pub(super) fn split_off(
     })
 }
 
-/// The databases among `apart`, if a shard with this span is the one that they were split off.
+/// The databases among `apart`, which have dedicated shards, if they were split off the shard with this span. Otherwise
+/// none.
 pub(crate) fn taken_from(span: &Span, apart: UnsplittableSet) -> UnsplittableSet {
     let databases = apart
         .databases()
@@ -88,7 +93,7 @@ pub(crate) fn taken_from(span: &Span, apart: UnsplittableSet) -> UnsplittableSet
 /// A shard's state after [`give_up`].
 #[derive(Debug)]
 pub(crate) struct GivenUp {
-    /// For its descriptor.
+    /// The new value for the shard's descriptor.
     pub(crate) given_away: UnsplittableSet,
     pub(crate) rows: WriteBatch,
 }
@@ -111,7 +116,8 @@ pub(crate) fn give_up(
     Ok(GivenUp { given_away, rows })
 }
 
-/// Gives a question the form that older nodes know. In their cluster no database has left the slot of the empty key.
+/// Rewrites an `Op::SettleAt` for nodes of an older version. In their cluster, no database has left the slot of the
+/// empty key.
 pub(crate) fn ask_as_before(question: &mut ForwardBody) {
     if of_body(question).is_some() {
         *question = ForwardBody::Write(Op::Settle {

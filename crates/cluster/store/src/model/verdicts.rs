@@ -1,4 +1,4 @@
-//! What a model wants the store to do.
+//! The results that a data model returns to the store, which say what the store must do next.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, CommandError, Op, Outcome};
@@ -11,7 +11,7 @@ use crate::pending::waiters::{PendingRead, QueuedWrite};
 /// Whether a leader takes a write.
 pub(crate) enum Admission {
     Now,
-    /// It is to be tried again at the next tick.
+    /// The write must be tried again at the next tick.
     Later,
     Never(CommandError),
 }
@@ -56,14 +56,14 @@ pub(crate) enum Released {
     Round,
 }
 
-/// The data of an entry, which a round has made for this time of the shard.
+/// An entry's data that a round has encoded in advance, with the timestamp that it contains.
 #[derive(Debug)]
 pub(crate) struct Encoded {
     pub(crate) stamp_ms: u64,
     pub(crate) data: Bytes,
 }
 
-/// The writes that a round has decided.
+/// The writes of a finished round, ready to be proposed.
 pub(crate) struct Proposals {
     pub(crate) writes: Vec<QueuedWrite>,
     /// The entry for the last of them, if that is large.

@@ -1,4 +1,5 @@
-//! Applies writes to the keys, and tells watches, waits and subscribers of them.
+//! Applies committed writes to Redis keys, and passes their effects on to watches, blocked clients, expiry and
+//! subscribers.
 
 use bytes::Bytes;
 use quorate_model_redis::watches::{Hidden, Lookups};
@@ -145,7 +146,8 @@ impl Redis {
         Some(self.sequencer.watches.lookups(descriptor.sessions, swapped))
     }
 
-    /// A3: this goes by the watches and waits of now, some of which may have begun while the job ran.
+    /// Handles the rows that a background job has applied. Uses the current watches and blocked clients, some of which
+    /// may have begun while the job ran (A3).
     pub(crate) fn note_summary(
         &mut self,
         descriptor: &Descriptor,

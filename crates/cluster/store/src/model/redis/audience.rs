@@ -1,4 +1,4 @@
-//! Who subscribes to what, in the whole cluster.
+//! The cluster-wide table of subscriptions: how many clients of each store subscribe to each channel or pattern.
 
 use std::collections::BTreeMap;
 
@@ -30,14 +30,14 @@ impl Audience {
         self.kinds[place(kind)].keys()
     }
 
-    /// How many subscribe to exactly this.
+    /// The number of subscribers of exactly this channel or pattern.
     #[must_use]
     pub fn subscribers(&self, kind: TopicKind, name: &[u8]) -> u64 {
         let stores = self.kinds[place(kind)].get(name).into_iter().flatten();
         stores.map(|(_, count)| u64::from(*count)).sum()
     }
 
-    /// How many get a message on a channel.
+    /// The number of clients that receive a message on a channel, including through patterns.
     #[must_use]
     pub fn receivers(&self, channel: &[u8], is_sharded: bool) -> u64 {
         if is_sharded {
@@ -108,7 +108,7 @@ impl Audience {
     pub(super) fn set(&mut self, store: StoreId, topic: &Topic, count: u32) {
         let topics = &mut self.kinds[place(topic.kind)];
         if count > 0 {
-            // A slice would keep all that was read with the name in memory.
+            // Copy the name: a slice would keep its whole network buffer alive.
             let name = Bytes::copy_from_slice(&topic.name);
             topics.entry(name).or_default().insert(store, count);
         } else if let Some(stores) = topics.get_mut(&topic.name) {

@@ -1,7 +1,9 @@
-//! A client that is blocked, at its own node (rules W). The driver keeps this with the connection, and makes the requests.
+//! The state machine of a blocking command (BLPOP, XREAD and others) on the client's own node (rules W). The driver
+//! keeps it with the connection, and sends the requests that it asks for.
 //!
-//! It waits at the shard's leader, and sends its command as an ordinary request when it is woken. If another was faster, or
-//! the leader has changed, it waits again, and keeps its place in the line.
+//! Blocking is not replicated. The node sends a `Wait`, a long poll that the shard's leader answers when the command
+//! would find something (see `waits`). The node then sends the command as an ordinary request. If another client was
+//! faster, or the leader has changed, it waits again, and keeps its place in line.
 
 use bytes::Bytes;
 use quorate_model_redis::commands::{self, LAST_IDS};
@@ -12,7 +14,7 @@ use quorate_proto::{
 
 use crate::api::{ClientOutcome, Refusal};
 
-/// The longest time for which a leader keeps one wait. So it does not keep those of clients that are gone for long.
+/// The longest that a leader keeps one `Wait`. This bounds how long it keeps those of clients that are gone.
 const HOLD_MS: u64 = 10_000;
 
 /// What the driver is to do next.
@@ -22,50 +24,51 @@ pub enum BlockedStep {
     Ask {
         /// The request.
         body: ForwardBody,
-        /// Its session.
+        /// The session under which a write is sent.
         session: Option<Session>,
-        /// Its time, unless it has the usual one.
+        /// The request's timeout. `None` means the default.
         timeout_ms: Option<u32>,
     },
     /// The command has this outcome.
     End {
         /// The outcome.
         outcome: ClientOutcome,
-        /// Whether it is that of a write.
+        /// Whether the outcome is that of a write.
         is_write: bool,
     },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
-    /// It asks what `$` stands for.
+    /// Asking which stream id `$` stands for.
     Resolving,
     Waiting,
-    /// Its command is under way.
+    /// The command itself is in flight.
     Taking,
-    /// Its time is over, and it makes sure that no earlier connection's attempt under ONCE has taken anything, or will.
+    /// Timed out, and making sure that no attempt under ONCE from an earlier connection has taken an element, or will.
     Settling,
 }
 
 /// A blocking command.
 #[derive(Clone, Debug)]
 pub struct Blocked {
-    /// Under ONCE each attempt has the next position in the session. A repeat goes through the same ones.
+    /// Under ONCE, each attempt uses the next position in the session. A retry of the command goes through the same
+    /// positions.
     wait: Wait,
     slot: u16,
-    /// When its time is over, by the driver's monotonic clock.
+    /// When the command times out, by the driver's monotonic clock.
     until_us: u64,
     stage: Stage,
 }
 
-/// The time for a request that a leader is to hold until `until_us` at the latest.
+/// The timeout for a long poll that a leader should answer by `until_us` at the latest.
 #[must_use]
 pub fn hold_timeout_ms(until_us: u64, now_us: u64) -> u32 {
     until_us.saturating_sub(now_us).div_ceil(1000).min(HOLD_MS) as u32 + Wait::GRACE_MS
 }
 
-/// Whether a request that a leader may hold was only refused because the leader has changed. It comes back no faster than the
-/// store ticks.
+/// Whether a long poll was refused only because the leader has changed. Such refusals come at most once per tick, so
+/// repeating it needs no backoff.
 #[must_use]
 pub fn is_worth_repeating(outcome: &ClientOutcome) -> bool {
     use Refusal::{Behind, NoLeader, Overtaken, Superseded};
@@ -76,14 +79,14 @@ pub fn is_worth_repeating(outcome: &ClientOutcome) -> bool {
 }
 
 impl Blocked {
-    /// Milliseconds for which a command blocks, 0 for ever. `None` if it does not.
+    /// The milliseconds for which a command blocks, 0 meaning for ever. `None` if it does not block.
     #[must_use]
     pub fn timeout_ms(args: &[Bytes]) -> Option<u64> {
         commands::timeout_ms(args).or_else(|| commands::stream_read(args)?.block_ms)
     }
 
-    /// Begins a wait of one command for which [`Blocked::timeout_ms`] has returned `timeout_ms`. Its seed must be that of no
-    /// other command, and under ONCE that of its repeats.
+    /// Begins to wait for a command for which [`Blocked::timeout_ms`] has returned `timeout_ms`. The command's seed
+    /// identifies it: no other command may have it, and retries under ONCE must have the same one.
     #[must_use]
     pub fn begin(wait: Wait, slot: u16, timeout_ms: u64, now_us: u64) -> (Self, BlockedStep) {
         let mut blocked = Self {
@@ -107,13 +110,13 @@ impl Blocked {
         (blocked, step)
     }
 
-    /// The slot of its keys.
+    /// The slot of the command's keys.
     #[must_use]
     pub fn slot(&self) -> u16 {
         self.slot
     }
 
-    /// Whether it waits to be woken.
+    /// Whether the client is waiting to be woken.
     #[must_use]
     pub fn is_waiting(&self) -> bool {
         self.stage == Stage::Waiting
@@ -125,13 +128,13 @@ impl Blocked {
         self.stage == Stage::Taking
     }
 
-    /// Lets its time be over. Returns the request that makes the leader say so, and give its turn to the next client.
+    /// Times the command out now. Returns the request that makes the leader end the wait and serve the next client.
     pub fn leave(&mut self) -> ForwardBody {
         self.until_us = 0;
         self.leaving(self.slot)
     }
 
-    /// The request that gives up its wait, or its turn, at a slot.
+    /// The request that gives up the command's wait or reservation at a slot.
     #[must_use]
     pub fn leaving(&self, slot: u16) -> ForwardBody {
         ForwardBody::Read(Query::Leave {
@@ -140,7 +143,7 @@ impl Blocked {
         })
     }
 
-    /// Takes the outcome of its request.
+    /// Handles the outcome of the last request, and returns the next step.
     pub fn take(&mut self, outcome: ClientOutcome, now_us: u64) -> BlockedStep {
         let is_write = self.stage == Stage::Settling || self.is_taking() && self.writes();
         match (self.stage, outcome) {
@@ -175,7 +178,7 @@ impl Blocked {
         }
     }
 
-    /// It has found nothing so far.
+    /// The next step when nothing was found: wait again, or time out.
     fn go_on(&mut self, now_us: u64) -> BlockedStep {
         if now_us < self.until_us {
             self.go(Stage::Waiting, now_us)
@@ -201,7 +204,7 @@ impl Blocked {
             Stage::Waiting => ForwardBody::Read(Query::Wait(Box::new(self.wait.clone()))),
             Stage::Taking => run.clone().into_body(*database, self.writes()),
             Stage::Settling => {
-                // The databases from 1 on lie at the slot of the empty key.
+                // The databases from 1 on are stored at the slot of the empty key.
                 let key = run.keys.first().filter(|_| *database == 0);
                 ForwardBody::Write(Op::Settle {
                     key: key.cloned().unwrap_or_default(),
@@ -224,7 +227,7 @@ impl Blocked {
             .is_some_and(|spec| spec.writes)
     }
 
-    /// The ids behind which an XREAD reads. Empty for any other command.
+    /// The ids after which an XREAD reads. Empty for any other command.
     fn ids(&mut self) -> &mut [Bytes] {
         let is_read = !self.writes();
         let Some(args) = self.wait.run.commands.first_mut().filter(|_| is_read) else {

@@ -1,11 +1,15 @@
-//! Q3: the chains of scripts that a leader sends back, because an earlier script of theirs has left its slot.
+//! Keeps pipelined scripts in order when one of them turns out to need the cross-shard coordinator (Q3).
+//!
+//! The scripts of a pipeline share a *chain* id. Once one is sent back for leaving its slot, the leader also sends back
+//! the later scripts of that chain, so that they cannot overtake it.
 
 use std::collections::BTreeSet;
 
 use quorate_model_redis::scripts::chain_of;
 use quorate_proto::Op;
 
-/// At least so many are remembered. If one is forgotten too early, the client's node refuses the script that was overtaken.
+/// At least this many chains are remembered. If one is forgotten too early, the client's node refuses the script that
+/// was overtaken.
 const KEPT_MIN: usize = 1 << 14;
 
 #[derive(Default)]

@@ -1,4 +1,5 @@
-//! Has a shard's old large keys converted, on the leader, through the log and a few with each tick (docs/adr/0026).
+//! Migrates large keys from the encodings of older versions (docs/adr/0026). The leader proposes a few conversions at
+//! each tick.
 
 use quorate_model_common::Txn;
 use quorate_model_redis::Generations;
@@ -11,7 +12,7 @@ use super::participant::holds::SlotLocks;
 use crate::model::context::{ShardState, Tick};
 use crate::pending::search::{Search, Searcher};
 
-/// What a leader knows of it. How far it has come is replicated state.
+/// The leader's state of the migration. The progress itself is replicated.
 #[derive(Debug, Default)]
 pub(super) struct Conversion {
     pub(super) has_ended: bool,
@@ -34,7 +35,7 @@ impl Conversion {
             self.has_ended = stage == Stage::Converted;
         }
         self.has_ended |= shard.descriptor.span.is_empty();
-        // A converted key takes its space twice until the engine has merged its tables.
+        // A converted key takes twice its space until the engine has compacted.
         let may_go_on = tick.version >= Feature::LargeKeys.since() && !tick.is_out_of_space;
         if self.has_ended || !may_go_on || shard.applied.index < self.proposed_until {
             return Ok(Vec::new());

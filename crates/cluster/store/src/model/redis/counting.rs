@@ -1,4 +1,5 @@
-//! A leader has its shard's keys counted for the first time, one entry after the other.
+//! Builds a shard's key statistics for the first time. The leader proposes one `CountKeys` step after another until all
+//! keys are counted.
 
 use quorate_model_redis::key_stats;
 use quorate_proto::{Feature, Op};
@@ -11,7 +12,7 @@ use crate::pending::search::{Search, Searcher};
 #[derive(Debug, Default)]
 pub(super) struct Counting {
     pub(super) is_complete: bool,
-    /// About where the last step is in the log. A step too many does no harm.
+    /// The approximate log position of the last step. An extra step does no harm.
     proposed: (Term, Index),
     search: Search<bool>,
 }

@@ -1,4 +1,4 @@
-//! What a leader knows about the expiry of keys.
+//! The leader's in-memory state for active expiry and garbage collection. The searches that use it are in `sweeps`.
 
 use bytes::Bytes;
 use quorate_model_redis::{Due, SweepCursor};
@@ -16,13 +16,13 @@ pub(crate) struct Frontiers {
     pub(super) marks: SweepCursor,
     pub(super) database_marks: SweepCursor,
     pub(super) database_deadlines: SweepCursor,
-    /// The job to which the three are lent.
+    /// The background search that has borrowed the three cursors.
     pub(super) search: Search<(Vec<Op>, [SweepCursor; 3])>,
     pub(super) pace: Pace,
 }
 
 impl Frontiers {
-    /// Those of an earlier term are forgotten: a snapshot may have brought rows since.
+    /// The cursors for `term`. Those of an earlier term are reset, since a snapshot may have brought new rows.
     pub(crate) fn in_term(&mut self, term: Term) -> &mut Self {
         if self.term != Some(term) {
             *self = Self {
@@ -41,7 +41,7 @@ impl Frontiers {
         ]
     }
 
-    /// Takes note of a batch that is applied.
+    /// Updates the cursors for rows that were applied.
     pub(crate) fn note(&mut self, changes: &[(Bytes, Option<Bytes>)]) {
         self.marks.note(changes);
         self.database_marks.note(changes);
@@ -52,24 +52,24 @@ impl Frontiers {
 /// What a leader knows about the expiry of its shard's keys.
 #[derive(Debug, Default)]
 pub(crate) struct Expiry {
-    /// Whether an entry is under way that removes keys, elements, or rows of the databases from 1 on. None waits
-    /// for another kind, which might never end.
+    /// Whether an entry is in flight that removes keys, elements, or rows of the databases from 1 on. The three kinds
+    /// are independent, since one of them might never run out of work.
     pub(super) is_sweeping: bool,
     pub(super) is_sweeping_elements: bool,
     pub(super) is_sweeping_databases: bool,
-    /// Whether the last search has left keys or the rows of expired fields. Then there is one in each tick.
+    /// Whether the last search left expired keys or fields behind. If so, there is a search at every tick.
     pub(super) has_backlog: bool,
-    /// The time before which no key expires. Searches begin there, and not among the entries that were removed.
+    /// The time before which no key expires. Searches begin there, which skips the tombstones of removed index entries.
     pub(super) no_keys_due: Option<NothingDue>,
     /// The search for expired keys: what it is valid for, the keys, and a time before which no key expires.
     pub(super) search: Search<(NothingDue, Due, u64)>,
     pub(super) frontiers: Frontiers,
-    /// The engine key behind which the search for expired keys continues.
+    /// The engine key after which the search for expired keys continues.
     pub(super) swept_through: Option<Bytes>,
 }
 
 impl Expiry {
-    /// Entries under way were not proposed, or this replica no longer leads.
+    /// Resets the state after proposals were refused or leadership was lost.
     pub(crate) fn proposals_failed(&mut self) {
         self.is_sweeping = false;
         self.is_sweeping_elements = false;

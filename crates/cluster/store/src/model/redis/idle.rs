@@ -1,4 +1,4 @@
-//! Until when Redis's model lets its shard hibernate (Z4).
+//! Computes how long a Redis shard may hibernate before it has expiry work to do (Z4).
 
 use quorate_model_redis as kv;
 

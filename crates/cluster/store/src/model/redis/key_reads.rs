@@ -1,4 +1,4 @@
-//! Reads of one key that need nothing but the applied state.
+//! The fast path for GET and similar reads of one key, which need only the applied state.
 
 use quorate_model_common::panics::contain;
 use quorate_model_redis::{self as kv, KeyCounts, Read, ReadTime};
@@ -10,8 +10,8 @@ use crate::model::services::Services;
 use crate::time::Times;
 
 impl Services {
-    /// `None` for any other read, for a key that must be removed first (T2), and if the read fails or panics. The ordinary way then
-    /// meets the same, and knows what to do.
+    /// Answers a simple read. Returns `None` for any other read, for an expired key that must be removed first (T2),
+    /// and on an error or panic. The caller then takes the ordinary path, which handles these cases.
     #[inline]
     pub(crate) fn read_key(
         &mut self,

@@ -1,6 +1,8 @@
-//! KEYS and DBSIZE. They are read in pages, so that other clients are served in between, and
-//! from one view, so that a key which is renamed meanwhile is met once. In database 0 the shards take their views
-//! while the coordinator holds them all.
+//! Snapshots for KEYS and DBSIZE.
+//!
+//! These commands read in pages, so that other clients are served in between. All pages come from one snapshot, so that
+//! a key that is renamed meanwhile is seen exactly once. Database 0 spans many shards, which take their snapshots while
+//! the coordinator has them all locked.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -18,19 +20,20 @@ use crate::model::reading::{Found, Reading, Step};
 use crate::model::verdicts::Served;
 use quorate_storage::engine::Snapshot;
 
-/// The most that are kept at a time. Others have to wait.
+/// The most listings of the databases from 1 on that are open at a time. Further ones must wait.
 const KEPT_MAX: usize = 64;
-/// A node asks for the next page at once, so a listing that rests for so long has lost its client.
+/// A node asks for the next page at once, so a listing that is idle for this long has lost its client.
 const IDLE_US_MAX: u64 = 10_000_000;
 
-/// The same for the views of database 0, of which there is one for each shard, and which rest while other nodes are read.
+/// The limits for database 0 are higher: it needs a snapshot for each shard, which is idle while other nodes are read.
 const SPREAD_MAX: usize = 1 << 15;
 const SPREAD_IDLE_US_MAX: u64 = 60_000_000;
 
 /// The number of a listing in database 0, a shard, and the term of its leader.
 pub(crate) type Part = (u64, ShardId, Term);
 
-/// Views are kept by term too: a request that was sent twice may have left one with an earlier leader.
+/// The open snapshots. The term is part of their key, because a duplicated request may have left one with an earlier
+/// leader.
 pub(crate) struct Listings {
     together: BTreeMap<(Term, u64), Kept>,
     spread: BTreeMap<Part, (Kept, Range<u16>)>,
@@ -50,7 +53,7 @@ impl Listings {
         }
     }
 
-    /// Takes the view of a shard whose slots are all held.
+    /// Takes the snapshot of a shard whose slots are all locked.
     pub(crate) fn open(
         &mut self,
         engine: &dyn Engine,
@@ -117,7 +120,7 @@ impl Listings {
         kept.read(page.clone())
     }
 
-    /// That page was read. Returns it as its client gets it.
+    /// Completes a page that was read, and drops the snapshot after the last page.
     pub(crate) fn page_read(&mut self, part: Part, page: &ScanIn, mut answer: Answer) -> Answer {
         let Answer::Page {
             next: next @ None, ..

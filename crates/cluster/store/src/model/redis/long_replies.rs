@@ -1,5 +1,7 @@
-//! Replies that are too long for one message. The leader that begins one keeps a snapshot, and reads the next part each time
-//! it is asked. So the reply is what the collection held at one moment, and neither side has all of it in memory.
+//! Streams replies that are too long for one message.
+//!
+//! The leader keeps a snapshot, and reads the next part each time it is asked. So the reply shows the collection at one
+//! moment, and neither side has all of it in memory.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,9 +16,9 @@ use crate::pending::waiters::PendingRead;
 use crate::records::descriptor::Descriptor;
 use quorate_storage::engine::Snapshot;
 
-/// The most that are kept at a time. Others have to wait.
+/// The most long replies in progress at a time. Further ones must wait.
 const KEPT_MAX: usize = 64;
-/// Microseconds after which one is given up that nobody has asked for.
+/// A reply whose next part is not requested for this long is dropped.
 const IDLE_US_MAX: u64 = 60_000_000;
 
 /// The replies under way.
@@ -34,7 +36,8 @@ struct Kept {
 }
 
 impl LongReplies {
-    /// `first` must differ between processes, so that none takes another's number for its own.
+    /// `first` is the first reply's number. It must differ between processes, so that none mistakes another's reply for
+    /// its own.
     pub(crate) fn new(first: u64) -> Self {
         Self {
             next: first,
@@ -74,7 +77,7 @@ impl LongReplies {
         };
         self.kept.insert(number, kept);
         let slot = match shard.span.database() {
-            // The question for the rest has no database by which it would find this shard.
+            // A request for the next part names no database, so it must be routed by this shard's own slot.
             Some(_) => shard.span.first_slot(),
             None => kv::slot_of_query(&read.query).unwrap_or_default(),
         };
@@ -102,14 +105,14 @@ impl LongReplies {
         }))
     }
 
-    /// That part was read.
+    /// Drops the snapshot once the last part has been read.
     pub(crate) fn part_read(&mut self, asked: Rest, answer: &Answer) {
         if matches!(answer, Answer::Part { rest: None, .. }) {
             self.kept.remove(&asked.number);
         }
     }
 
-    /// Gives up those whose client has gone.
+    /// Drops the replies that have been idle for too long.
     pub(crate) fn tick(&mut self, now_us: u64) {
         self.kept
             .retain(|_, kept| now_us.saturating_sub(kept.asked_us) < IDLE_US_MAX);

@@ -1,22 +1,24 @@
-//! Redis's model. What commands do to keys is in the crate `keyspace`; here is what a replica keeps beside the keys.
+//! The Redis data model's state at a replica. The crate `keyspace` implements the commands; this module has what a
+//! replica needs around them.
 //!
-//! | file | duty |
+//! | file | contents |
 //! | --- | --- |
-//! | `apply`, `summary` | apply writes, and pick the rows of which the others must hear |
-//! | `reads`, `key_reads`, `long_replies` | answer reads: at once, in parts, or for a backup |
-//! | `sweeps`, `expiry` | remove what has expired or was deleted (rules T) |
-//! | `conversion` | gives large keys of older versions their new forms |
+//! | `apply`, `summary` | applying writes, and passing the changed rows on |
+//! | `reads`, `key_reads` | serving reads |
+//! | `long_replies`, `listings` | reads that take several requests |
+//! | `sweeps`, `expiry`, `pace` | active expiry and garbage collection (rules T) |
+//! | `conversion` | migrating large keys from older encodings |
 //! | `sequencer` | concurrency control at the leader: which requests wait, and for what |
-//! | `queue` | the requests that wait behind scripts (rules X) |
-//! | `rounds`, `round` | have scripts run |
-//! | `waits`, `waking`, `trial`, `promises` | blocked clients, at the leader (rules W) |
+//! | `queue` | the requests that wait for scripts (rules X) |
+//! | `rounds`, `round`, `chains` | running scripts |
+//! | `waits`, `waking`, `dry_run`, `reservations` | blocked clients, at the leader (rules W) |
 //! | `blocked` | a blocked client, at its own node |
-//! | `watching` | the keys that clients watch (rules V) |
-//! | `pubsub`, `audience` | messages and changed keys, and who listens to them (rules E) |
-//! | `participant` | holds slots for transactions over shards, and commits them (rules C) |
-//! | `idle` | until when the shard may hibernate (rules Z) |
-//! | `counting` | has the keys counted for the first time |
-//! | `size_scan` | finds the slot at which to split |
+//! | `watching` | WATCH (rules V) |
+//! | `pubsub`, `audience` | publish/subscribe and key tracking (rules E) |
+//! | `participant` | slot locks and two-phase commit for cross-shard transactions (rules C) |
+//! | `idle` | how long the shard may hibernate (rules Z) |
+//! | `counting` | building the key statistics |
+//! | `size_scan` | finding the slot at which to split |
 
 mod apply;
 pub(super) mod audience;
@@ -69,7 +71,7 @@ pub(crate) struct Redis {
     removals: Removals,
     counting: Counting,
     pub(super) sequencer: Sequencer,
-    /// No applied entry behind this one has published anything.
+    /// No applied entry after this one has published anything.
     last_published: EntryMark,
 }
 
@@ -103,7 +105,7 @@ impl Redis {
         self.generations = Generations::new(of.sessions);
     }
 
-    /// Whether a leader has not yet seen that its shard has only new forms.
+    /// Whether the leader has yet to confirm that no key has an old encoding.
     pub(super) fn is_converting(&self) -> bool {
         !self.conversion.has_ended
     }
@@ -120,7 +122,7 @@ impl Redis {
     }
 }
 
-/// Gives the new shard of a split its count of generations and its key statistics.
+/// Gives the new shard of a split its generation counter and its key statistics.
 pub(super) fn split_off(
     txn: &mut Txn<'_>,
     parent: &Descriptor,

@@ -1,7 +1,8 @@
-//! Lets sweeps keep up with much garbage.
+//! Speeds up garbage collection when there is a backlog.
 //!
-//! An entry removes a thousand rows, and one command can leave millions. An entry that is repeated takes the next rows, or does
-//! nothing. So the longer a sweep stays at one place, the more often it is proposed in a tick.
+//! One sweep entry removes a thousand rows, but one command can leave millions. Repeating an entry is safe: it removes
+//! the next rows, or nothing. So the more ticks a sweep spends on the same garbage, the more often it is proposed in
+//! each tick.
 
 use std::mem::discriminant;
 
@@ -9,16 +10,16 @@ use quorate_proto::Op;
 
 /// The most repetitions in a tick.
 const REPEATS_MAX: usize = 32;
-/// The same for a sweep of expired fields, each of which takes several lookups. More would not fit into a tick, and only
-/// make the shard's commands wait.
+/// The limit for sweeps of expired fields, each of which takes several lookups. More would not fit into a tick, and
+/// would only delay the shard's commands.
 const FIELD_REPEATS_MAX: usize = 2;
 
 /// A leader's memory of its last sweeps.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
-    /// The last ones of each kind, and how often each was to be repeated.
+    /// The last sweeps of each kind, and how often each was repeated.
     last: Vec<(Op, usize)>,
-    /// About where the last repetitions end in the log. No others follow until that is applied.
+    /// The approximate log index of the last repetition. No more are added until it is applied.
     end_index: u64,
 }
 
@@ -50,7 +51,7 @@ impl Pace {
     }
 }
 
-/// How often a sweep may be repeated, if it has work that the one before has left.
+/// How often `sweep` may be repeated, if it continues work that `before` left unfinished.
 fn repeats_max(before: &Op, sweep: &Op) -> Option<usize> {
     match (before, sweep) {
         (Op::SweepElements { .. }, _) => (before == sweep).then_some(REPEATS_MAX),

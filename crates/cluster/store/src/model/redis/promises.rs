@@ -1,7 +1,8 @@
-//! The clients that a leader has woken, until their pops are applied (rules W).
+//! Reservations keep blocked clients first come, first served between their wake-up and their pop (rules W).
 //!
-//! They are woken together, and their pops come in any order. Each waits until those that were promised something before it
-//! on the same keys have come. Otherwise one that takes several elements could take those of the others.
+//! A woken client has a reservation until its pop is applied. Clients are woken together, and their pops arrive in any
+//! order. So each pop waits for those with earlier reservations on the same keys. Otherwise a command that takes
+//! several elements could take those meant for others.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use quorate_storage::StoreId;
 use crate::pending::waiters::QueuedWrite;
 use crate::pending::waiting::Timeouts;
 
-/// The waits on a key of a database form a line.
+/// A key and its database, which identify a line of blocked clients.
 pub(super) type Line = (Bytes, u8);
 
 pub(super) fn lines_of(wait: &Wait) -> impl Iterator<Item = Line> {
@@ -39,9 +40,9 @@ enum Pop {
 
 #[derive(Debug, Default)]
 pub(crate) struct Promises {
-    /// In the order in which they were given.
+    /// The reservations, oldest first.
     given: Vec<Promise>,
-    /// Pops that have waited, and whose promise has ended.
+    /// Waiting pops whose reservation has ended.
     freed: Vec<QueuedWrite>,
 }
 
@@ -64,7 +65,7 @@ impl Promises {
         });
     }
 
-    /// Ends promises. Returns their lines.
+    /// Ends the chosen reservations. Returns their lines.
     pub(super) fn end(&mut self, which: impl Fn(&Promise) -> bool) -> Vec<Line> {
         let mut lines = Vec::new();
         for promise in self.given.extract_if(.., |promise| which(promise)) {
@@ -76,7 +77,7 @@ impl Promises {
         lines
     }
 
-    /// Keeps a write if it is the pop of a promise. Returns any other.
+    /// Keeps a write if it is the pop for a reservation. Returns any other write.
     pub(crate) fn intercept(&mut self, write: QueuedWrite) -> Option<QueuedWrite> {
         let seed = write.op.commands().map(|(_, run)| run.seed);
         let awaits = |promise: &&mut Promise| {
@@ -89,7 +90,7 @@ impl Promises {
         None
     }
 
-    /// Takes out the pops whose turn has come, in order.
+    /// Takes out the pops that no earlier reservation holds up, in order.
     pub(crate) fn take_due(&mut self) -> Vec<QueuedWrite> {
         let mut due = std::mem::take(&mut self.freed);
         let last = self
@@ -111,7 +112,7 @@ impl Promises {
         due
     }
 
-    /// Takes out the pops that have timed out. Their clients keep their promises, and may send another pop.
+    /// Takes out the pops that have timed out. Their clients keep their reservations, and may send another pop.
     pub(super) fn take_expired(&mut self, timeouts: Timeouts) -> impl Iterator<Item = QueuedWrite> + use<> {
         let mut expired: Vec<_> = self
             .freed
@@ -126,7 +127,7 @@ impl Promises {
         expired.into_iter()
     }
 
-    /// Ends all promises, and takes out the pops that wait.
+    /// Ends all reservations, and takes out the waiting pops.
     pub(super) fn take_all(&mut self) -> impl Iterator<Item = QueuedWrite> + use<> {
         self.end(|_| true);
         std::mem::take(&mut self.freed).into_iter()

@@ -1,7 +1,7 @@
 //! The sequencer's main queue: the scripts that run or are next, and the requests after them (rules X).
 //!
-//! A script must see the state behind all entries before its own. So nothing is proposed between the moment at which its
-//! view is taken and its entry. A transaction with a watch waits here too, until it can be judged (V2).
+//! A script must see the state after all entries before its own. So nothing is proposed between the moment at which its
+//! snapshot is taken and its entry. A transaction with a WATCH waits here too, until its watches can be checked (V2).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use crate::pending::waiters::{PendingRead, QueuedWrite};
 use crate::pending::waiting::{Timeouts, Waiting};
 use crate::time::Times;
 
-/// A round that the driver runs.
+/// The round of scripts that the driver is running.
 #[derive(Debug)]
 pub(crate) struct Running {
     pub(super) number: u64,
-    /// The end of the log when its view was taken.
+    /// The end of the log when the round's snapshot was taken.
     pub(super) behind: (Term, Index),
     pub(super) began: Times,
     pub(super) is_killed: Arc<AtomicBool>,
@@ -31,17 +31,17 @@ pub(crate) struct Running {
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     pub(super) running: Option<Running>,
-    /// Those that follow the writes of the round, in order.
+    /// The writes that wait after those of the running round, in order.
     pub(super) writes: VecDeque<QueuedWrite>,
     /// Reads, each with the number of writes that must have left the queue before it. No later write of a read's connection
     /// is under way, so it holds up none.
     pub(super) reads: VecDeque<(u64, PendingRead)>,
-    /// How many writes have ever come.
+    /// The number of writes that have ever entered the queue.
     pub(super) came: u64,
 }
 
 impl Queue {
-    /// Whether a write must go behind others.
+    /// Whether a new write must queue after others.
     #[inline]
     pub(crate) fn is_busy(&self) -> bool {
         !self.writes.is_empty() || self.running.is_some()
@@ -69,7 +69,7 @@ impl Queue {
         if let Some(round) = &mut self.running
             && let Some(first) = round.writes.iter().position(has_expired)
         {
-            // The effects of the later writes may depend on it, so they run again.
+            // The later writes may depend on the expired one's effects, so they run again.
             for queued in round.writes.drain(first..).rev() {
                 self.writes.push_front(queued);
             }

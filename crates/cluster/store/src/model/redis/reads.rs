@@ -1,4 +1,7 @@
-//! Answers reads from the applied state.
+//! Serves Redis reads from the applied state, at a leader whose leadership is confirmed.
+//!
+//! `serve` answers on the reactor. If that would block or take too long, `reading` packs the read up for a background
+//! job, and `conclude` finishes it with the job's result.
 
 use std::sync::Arc;
 
@@ -99,7 +102,7 @@ impl Redis {
         )
     }
 
-    /// The same for a job, of the reads that `serve` does by itself.
+    /// Prepares a read for a background job. Covers the reads that `serve` would do itself.
     #[cold]
     pub(crate) fn reading(&mut self, context: &Context<'_>, read: &PendingRead) -> Box<Reading> {
         let (shard, descriptor) = (&context.shard, context.shard.descriptor);
@@ -107,7 +110,8 @@ impl Redis {
         let part = own_part(descriptor, &read.query);
         let end_slot = part.as_ref().map(|_| descriptor.span.slots().end);
         let query = part.unwrap_or_else(|| read.query.clone());
-        // V2: a write behind the view is a change, although the client has no answer yet.
+        // V2: the watch begins now, since a write after the snapshot must break it even before the client has its
+        // answer.
         let marks = watches::asked(&query).map(|asked| {
             self.sequencer
                 .own_watches(shard)
@@ -186,8 +190,8 @@ impl Redis {
         look: &OptimisticRead,
     ) -> Served {
         let shard = &context.shard;
-        // A read of one slot that came before the hold may show the state before the batch. This one could show it beside
-        // later writes on other slots.
+        // A single-slot read that came before the lock may return the state before the batch. An optimistic read must
+        // not, since it could combine that state with later writes to other slots.
         if self.sequencer.locks.is_ahead_of(&read.query, shard.applied.index) {
             return Served::Behind(None);
         }
@@ -230,7 +234,7 @@ fn serve_backup(context: &Context<'_>, time: ReadTime, query: BackupQuery) -> Se
     context.serve_backup(&Address::from_slot(query.slot), query.step, first)
 }
 
-/// Has a scan that has ended with its shard go on in the next one.
+/// Makes a scan that has reached the end of this shard continue at `slot`.
 fn go_on_at(slot: u16, answer: &mut Answer) {
     if let Answer::Page {
         next: next @ None, ..

@@ -1,4 +1,7 @@
-//! A round: the scripts of a shard that have waited, and the writes between them. The driver runs it beside the store.
+//! Executes a *round*: a shard's waiting scripts and the writes between them, in order, on one snapshot.
+//!
+//! The driver runs it on a script thread. It changes nothing, and only returns each script's effects, which the leader
+//! then proposes: see `rounds`.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -15,13 +18,13 @@ use quorate_storage::engine::{EngineError, Snapshot};
 use super::audience::Audience;
 use crate::model::verdicts::Encoded;
 
-/// A round ends behind the write with which it has changed, published and replied so many bytes.
+/// A round ends after the write that brings its changes, messages and replies above this size.
 const CHANGED_BYTES_MAX: usize = 1 << 20;
 
-/// Writes, and the state behind all entries before them.
+/// The input of a round: writes, and the state after all entries before them.
 pub(crate) struct Round {
     pub(crate) shard: ShardId,
-    /// No other round of this process has it.
+    /// Unique among the rounds of this process.
     pub(super) number: u64,
     pub(super) view: Snapshot,
     pub(super) spaces: Spaces,
@@ -30,23 +33,23 @@ pub(crate) struct Round {
     pub(super) key_events: KeyEvents,
     pub(crate) cluster_version: u16,
     pub(super) audience: Arc<Audience>,
-    /// With their deadlines made absolute and their watches judged. The first one has a script.
+    /// The writes, with absolute deadlines and checked watches. The first one has a script.
     pub(super) writes: Vec<(Op, Option<SessionWrite>)>,
     /// Smaller effects are left to the reactor to encode.
     pub(crate) large_bytes: usize,
     pub(crate) is_killed: Arc<AtomicBool>,
 }
 
-/// What a [`Round`] has done.
+/// The result of a [`Round`].
 #[derive(Debug)]
 pub(crate) struct Rounded {
     pub(crate) shard: ShardId,
     pub(super) number: u64,
-    /// For the first of its writes: the effects of those with scripts.
+    /// One item for each write that ran: its effects if it has a script.
     pub(super) effects: Result<Vec<Option<Ran>>, EngineError>,
-    /// The entry for the last of them, if that is large.
+    /// The encoded entry for the last of these writes, if it is large.
     pub(super) last: Option<Encoded>,
-    /// Whether the write behind those has a script that needs the coordinator.
+    /// Whether the next write has a script that leaves its slot, and so needs the coordinator.
     pub(super) next_leaves: bool,
     pub(crate) counts: KeyCounts,
     /// Set if the last of the writes has panicked. Its effects are an error reply.
@@ -73,7 +76,7 @@ impl Round {
         }
     }
 
-    /// Spares the reactor the encoding of large effects. Only the last ones can be far above [`CHANGED_BYTES_MAX`].
+    /// Encodes large effects here, to spare the reactor. Only the last ones can be far above [`CHANGED_BYTES_MAX`].
     fn encode_last(&self, effects: &mut [Option<Ran>]) -> Option<Encoded> {
         let (effects, (_, session)) = effects.iter_mut().zip(&self.writes).next_back()?;
         let stamp_ms = self.time.shard_ms;
@@ -111,7 +114,8 @@ impl Round {
         let (mut txn, mut totals, space) = (Txn::new(&*self.view), self.sessions, self.spaces.sessions);
         let (mut effects, mut sent_bytes) = (Vec::new(), 0);
         for (op, session) in &self.writes {
-            // V2: it was judged by the view, so it waits for the next round.
+            // V2: the write's watches were checked against the snapshot. If this round may have broken one, it waits
+            // for the next.
             if kv::watches::may_break(&txn, self.spaces, op)? {
                 break;
             }
@@ -121,7 +125,7 @@ impl Round {
             });
             let standing = standing.transpose()?;
             if matches!(standing, Some(Standing::Settled(_))) {
-                // Its entry will find the same, and get the outcome of the first one.
+                // A duplicate. When its entry is applied, the session table supplies the original outcome.
                 let repeat = |_| scripts::nothing(slot, b"ERR the script has run before");
                 effects.push(scripts::scripted(op).map(repeat));
                 continue;
@@ -133,7 +137,7 @@ impl Round {
                         *next_leaves = true;
                         break;
                     }
-                    // O4: the transaction may have a part of the write, so the later ones wait for the next round.
+                    // O4: `txn` may contain part of the failed write, so the later writes wait for the next round.
                     Err(error) if panics::is_panic(&error) => {
                         effects.push(Some(scripts::nothing(slot, panics::REPLY.as_bytes())));
                         *panic = Some(error);

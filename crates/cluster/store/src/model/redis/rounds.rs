@@ -1,4 +1,11 @@
-//! Runs the scripts of a shard in rounds, and has their effects proposed (rules X).
+//! Schedules a shard's Lua scripts, and turns their results into proposals (rules X).
+//!
+//! Scripts run only at the leader, and the log gets their effects (effects replication), so followers never run Lua. To
+//! be atomic, a script must see exactly the state that precedes its entry. So the leader waits until its whole log is
+//! applied, takes a snapshot, and proposes nothing else while the script runs on another thread.
+//!
+//! To share that cost, all waiting scripts and the writes between them run together, as a *round* (see `round`). If the
+//! term or the log has changed when a round ends, its results are discarded and the scripts run again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,7 +27,7 @@ use crate::time::Times;
 /// The most writes of a round.
 const WRITES_MAX: usize = 1024;
 
-/// SCRIPT KILL spares a round that is younger, so that it hits none of the quick scripts of other clients.
+/// SCRIPT KILL spares a round younger than this, so that it does not hit other clients' quick scripts.
 const KILLED_FROM_US: u64 = 100_000;
 
 /// Whether a write concerns nothing but keys, so that a round can apply it in advance. Any other ends the round.
@@ -28,7 +35,7 @@ fn fits_round(op: &Op) -> bool {
     op.commands().is_some() || op.keys().next().is_some() && !matches!(op, Op::Sweep { .. })
 }
 
-/// Whether no split has taken a write's keys away.
+/// Whether a write's keys are still in this shard, and have not been split off.
 fn belongs_to(shard: &ShardState<'_>, op: &Op) -> bool {
     kv::address_of_op(op).is_none_or(|address| shard.descriptor.has(&address))
         && shard
@@ -66,7 +73,7 @@ impl Sequencer {
             if !self.broken_chains.has(&first.op) {
                 break;
             }
-            // Q3: it follows a script that needs the coordinator, and must not overtake that one.
+            // Q3: this script follows one that needs the coordinator, and must not overtake it.
             let left = self.queue.writes.pop_front()?;
             self.output.answers.push((left.write.waiter, Outcome::LeavesSlot));
         }
@@ -145,7 +152,7 @@ impl Sequencer {
         let Some(round) = self.queue.running.take_if(|round| round.number == rounded.number) else {
             return Ok(None);
         };
-        // X2: otherwise the scripts have seen a state that their entries would not follow, and they run again.
+        // X2: if the term or the log has changed, the scripts have seen a stale state, and must run again.
         let is_valid = shard.serves() && round.behind == (shard.raft.term(), shard.last_taken());
         let effects = if is_valid { rounded.effects? } else { Vec::new() };
         // X3: the entries have the time that the scripts have seen.
@@ -153,7 +160,7 @@ impl Sequencer {
             wall_ms: round.began.wall_ms,
             scripts: effects.iter().flatten().count() as u64,
             writes: Vec::with_capacity(effects.len()),
-            // Its write may have been sent back as late.
+            // The write of the encoded entry may have timed out meanwhile.
             last: rounded.last.filter(|_| effects.len() <= round.writes.len()),
         };
         let mut writes = round.writes.into_iter();

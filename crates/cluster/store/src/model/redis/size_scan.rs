@@ -1,8 +1,8 @@
-//! Measures how much the slots of a shard hold, in slices so small that none delays a turn.
+//! Measures the size of each slot of a shard, to decide whether and where to split. It works in slices that are short
+//! enough not to stall the event loop.
 //!
-//! To find out whether a shard is too large, every pair is counted. For a split by hand it is enough to find about the
-//! half, and an operator waits for it. So the first slices are counted, which is all of a small shard, and then only
-//! samples.
+//! The check for an oversized shard counts every key-value pair. A manual split needs only the approximate middle, and
+//! an operator is waiting. So it counts the first slices, which cover all of a small shard, and then samples.
 
 use std::collections::BTreeMap;
 
@@ -20,13 +20,13 @@ const SLICE_BYTES: u64 = 1 << 20;
 const SLICES_COUNTED: u32 = 16;
 const SAMPLES: u16 = 32;
 
-/// What holds keys and values of a shard.
+/// The kinds of engine ranges that hold a shard's data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Part {
     Keys,
     /// Elements of large collections.
     Elements,
-    /// The same of the databases from 1 on. They stay with slot 0.
+    /// The keys and elements of the databases from 1 on, which stay with slot 0.
     DatabaseKeys,
     DatabaseElements,
 }
@@ -56,13 +56,13 @@ impl Part {
         }
     }
 
-    /// Whether it can be sampled: in one slot there is nothing to skip.
+    /// Whether the part spans several slots, so that it can be sampled.
     fn has_slots(self) -> bool {
         matches!(self, Part::Keys | Part::Elements)
     }
 }
 
-/// The sizes of a shard's parts. They are measured side by side, because a request waits for the end.
+/// The sizes of a shard's parts. All parts advance together, because a request may be waiting for the end.
 #[derive(Debug)]
 pub(crate) struct Sizes {
     ended: Vec<SizeScan>,
@@ -132,7 +132,7 @@ pub(crate) enum Cursor {
     /// At the shard's first pair.
     #[default]
     First,
-    /// Behind this key of the engine.
+    /// After this engine key.
     Behind(Vec<u8>),
     /// At the first pair of this slot.
     Slot(u16),

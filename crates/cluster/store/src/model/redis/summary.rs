@@ -1,5 +1,6 @@
-//! The rows of a job's batch that watches, waits, looks and sweeps must hear of. The job picks them, so that the reactor need
-//! not go through all.
+//! After a background job has applied a large write, the reactor must still break watches, wake blocked clients,
+//! invalidate optimistic reads and schedule expiry. The job picks out the rows that matter for this, so that the
+//! reactor need not scan them all.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ use quorate_model_redis::{self as kv, SweepCursor};
 
 type Row = (Bytes, Option<Bytes>);
 
-/// After more new rows to sweep than this, the searches for them begin anew.
+/// With more new rows to sweep than this, the sweep cursors are reset instead of updated.
 const MARKS_MAX: usize = 1024;
 
 #[derive(Default)]
@@ -50,7 +51,7 @@ impl Summary {
         summary
     }
 
-    /// The rows of keys that it holds.
+    /// The number of changed key rows.
     pub(crate) fn key_count(&self) -> usize {
         self.keys.len()
     }
@@ -59,7 +60,7 @@ impl Summary {
         self.marks <= MARKS_MAX
     }
 
-    /// Adds at least the keys with these names to `rows`. It goes through the shorter of the two lists.
+    /// Adds at least the keys with these names to `rows`, iterating over the shorter of the two lists.
     pub(super) fn pick<'a>(&mut self, names: impl ExactSizeIterator<Item = &'a Bytes>) {
         if self.keys.len() <= names.len() {
             return self.rows.extend(self.keys.drain(..).map(|(_, row)| row));

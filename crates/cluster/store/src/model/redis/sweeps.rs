@@ -1,12 +1,13 @@
-//! Removes expired keys (T3) and what is left of deleted ones, on the leader, through the log and in bounded batches.
+//! Active expiry (T3) and garbage collection. The leader finds expired keys and the elements of deleted collections,
+//! and proposes *sweeps*: entries that remove a bounded number of them.
 //!
-//! A removal cannot be undone, and a clock may be wrong for a moment. So removal goes by `SteadyClock`, which
-//! believes a clock that jumps ahead only after a while. Reads and writes go by the wall clock, and remove the expired
-//! keys that they meet. If a clock is a day ahead for a few seconds, only the keys that are used in these seconds are
-//! lost, and not all that have a deadline.
+//! A removal cannot be undone, and a clock may be wrong for a moment. So sweeps use `SteadyClock`, which accepts a
+//! forward jump only after a while. Reads and writes use the wall clock, and remove the expired keys that they meet. If
+//! a clock is a day ahead for a few seconds, only the keys used in those seconds are lost, not all that have a
+//! deadline.
 //!
-//! A search scans the engine, and may need a job. So a leader remembers the time until which a search
-//! would find nothing.
+//! A search scans the engine and may need a background job. So the leader remembers the time until which it would find
+//! nothing.
 
 use quorate_model_common::Txn;
 use quorate_model_redis as kv;
@@ -56,7 +57,7 @@ impl Redis {
         Ok(sweeps)
     }
 
-    /// T3: the removal of expired keys.
+    /// Searches for expired keys, and returns the entry that removes them (T3).
     fn sweep_keys(
         &mut self,
         searcher: &mut impl Searcher,
@@ -67,7 +68,8 @@ impl Redis {
         let now = NothingDue {
             term: shard.raft.term(),
             space: spaces.data,
-            // Not the shard's time, which a wrong clock may have driven ahead. Entries judge deadlines by the wall clock.
+            // Not the shard's time, which a wrong clock may have driven ahead. Entries check deadlines against the wall
+            // clock.
             until_ms: now_ms,
         };
         let is_valid = |known: &NothingDue| (known.term, known.space) == (now.term, now.space);
@@ -80,7 +82,7 @@ impl Redis {
             if now.is_covered_by(self.expiry.no_keys_due) {
                 return Ok(None);
             }
-            // J4: until the search has ended, this is the earliest deadline that was written behind its view.
+            // J4: until the search ends, this tracks the earliest deadline that is written after its snapshot.
             self.expiry.no_keys_due = Some(NothingDue {
                 until_ms: u64::MAX,
                 ..now
@@ -111,7 +113,8 @@ impl Redis {
             known.until_ms = known.until_ms.min(first_ms);
         }
         self.expiry.has_backlog = found.has_backlog() || found.more.is_some();
-        // No time says where to go on among the keys of other shards, or among many that have one deadline.
+        // A time cannot mark where to continue among other shards' keys, or among many keys with one deadline. An
+        // engine key does.
         let has_one_deadline = found.entries.windows(2).all(|pair| pair[0].0 == pair[1].0);
         let goes_on = spaces.only.is_some() || has_one_deadline && !found.has_backlog();
         self.expiry.swept_through = found.more.take().filter(|_| goes_on);
@@ -122,8 +125,8 @@ impl Redis {
         Ok(self.expiry.is_sweeping.then_some(Op::Sweep { due }))
     }
 
-    /// The removal of a few elements of large collections that were deleted, and of a few rows that have expired or are gone
-    /// in the databases from 1 on.
+    /// Returns the entries that remove some elements of deleted large collections, and some expired or deleted rows of
+    /// the databases from 1 on.
     fn sweep_rows(
         &mut self,
         searcher: &mut impl Searcher,

@@ -1,4 +1,7 @@
-//! Finds out which waits would find something, by running their commands on a transaction that is thrown away (W1).
+//! Decides which blocked clients to wake, by a dry run of their commands on a transaction that is then discarded (W1).
+//!
+//! The commands of clients with reservations run first, which removes the elements that they will take. The candidates
+//! follow in arrival order. So a push wakes exactly as many clients as it can serve.
 
 use std::collections::BTreeSet;
 
@@ -11,13 +14,13 @@ use quorate_storage::engine::{EngineError, View};
 
 use super::promises::{Line, lines_of};
 
-/// The most promises of a shard. Each is tried out again whenever somebody may be woken.
+/// The most reservations in a shard. Every dry run replays all of them.
 const PROMISES_MAX: usize = 256;
 
-/// When a wait began, and its number here.
+/// Identifies a wait and orders it among the others: the time at which it began, and a sequence number.
 pub(super) type Turn = (u64, u64);
 
-/// The state of the shard beside its rows.
+/// The shard's state that a dry run needs besides the rows.
 #[derive(Clone, Copy)]
 pub(super) struct Trial {
     pub(super) spaces: Spaces,
@@ -28,7 +31,7 @@ pub(super) struct Trial {
 /// The waits that may find something.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Untried {
-    /// Those that were never tried out.
+    /// The waits that have not had a dry run yet.
     pub(super) new: BTreeSet<Turn>,
     /// The lines whose keys have changed.
     pub(super) changed: BTreeSet<Line>,
@@ -36,11 +39,11 @@ pub(super) struct Untried {
 
 #[derive(Debug)]
 pub(super) struct Tried {
-    /// Each with whether it gets a promise.
+    /// The waits to wake, each with whether it gets a reservation.
     pub(super) woken: Vec<(Turn, bool)>,
-    /// What must wait until there are fewer promises.
+    /// The candidates that are postponed until there are fewer reservations.
     pub(super) left: Untried,
-    /// The panics, each with its wait unless that has a promise already.
+    /// The commands that panicked, each with its wait unless it already has a reservation.
     pub(super) failed: Vec<(Option<Turn>, EngineError)>,
 }
 
@@ -54,14 +57,15 @@ fn takes(wait: &Wait) -> bool {
     specs.any(|spec| spec.writes)
 }
 
-/// Whether it reads a stream. What it does not find, the next one may.
+/// Whether the command reads a stream. If so, a later client may find something even though this one does not.
 fn reads_stream(wait: &Wait) -> bool {
     let name = wait.run.commands.iter().flatten().next();
     name.is_some_and(|name| matches!(name.first(), Some(b'x' | b'X')))
 }
 
 impl Trial {
-    /// `next` gives the first of the untried waits behind a turn.
+    /// Runs the commands of existing reservations, and then the candidates. `next` returns the first candidate after a
+    /// given wait.
     pub(super) fn run<'v, 'w>(
         self,
         view: &'v dyn View,
@@ -74,7 +78,7 @@ impl Trial {
         let mut try_wait = |txn: &mut Txn<'v>, turn: Option<Turn>, wait: &Wait| {
             match panics::contain(|| try_out(txn, self.spaces, self.time, wait)) {
                 Err(error) if panics::is_panic(&error) => {
-                    // O4: the earlier pops are forgotten with it. At worst a client is woken in vain, and waits again.
+                    // O4: this also discards the earlier pops. At worst a client is woken in vain, and waits again.
                     *txn = Txn::new(view);
                     failed.push((turn, error));
                     Ok(None)
@@ -106,7 +110,7 @@ impl Trial {
                 promises += usize::from(is_promised);
                 woken.push((turn, is_promised));
             } else if prospect == Prospect::Nothing && !reads_stream(wait) {
-                // The keys are empty, so those behind it in their lines would find nothing either.
+                // The keys are empty, so later clients in these lines would find nothing either.
                 for line in lines_of(wait) {
                     left.changed.remove(&line);
                 }
@@ -115,7 +119,7 @@ impl Trial {
         Ok(Tried { woken, left, failed })
     }
 
-    /// Whether there is room for another promise.
+    /// Whether another reservation is allowed.
     pub(super) fn can_promise(given: usize) -> bool {
         given < PROMISES_MAX
     }

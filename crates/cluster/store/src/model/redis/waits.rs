@@ -1,10 +1,12 @@
-//! The clients that are blocked on keys of a shard, at its leader (rules W).
+//! The leader's table of clients that are blocked on keys of its shard, by BLPOP and similar commands (rules W).
 //!
-//! A wait is a read that is answered late. The answer is only a hint: the client's node then pops by an ordinary write.
+//! A *wait* is a long poll: a read that is answered when its command would find something. The answer is only a hint.
+//! The client's node then pops with an ordinary write (see `blocked`), so this table is not replicated and can be lost
+//! safely.
 //!
-//! Until that write is applied, the element that it will find is **promised**. The leader tries the waits out in the order in
-//! which they began, on a state from which the promised elements are gone. So a push wakes as many as it can serve, and one
-//! who comes later does not overtake.
+//! Until that write is applied, the client has a *reservation* for the element that it will find. The leader dry-runs
+//! the waits in arrival order, on a state without the reserved elements. So a push wakes as many clients as it can
+//! serve, and a later client does not overtake an earlier one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +30,7 @@ pub(super) struct BlockedClient {
     pub(super) read: PendingRead,
 }
 
-/// A WAIT for replicas that have the log up to an index.
+/// A WAIT command, which needs `wanted` replicas to have the log up to `index`.
 #[derive(Debug)]
 pub(super) struct Count {
     pub(super) wanted: u32,
@@ -42,7 +44,7 @@ pub(crate) struct Waits {
     lines: BTreeMap<Line, BTreeSet<Turn>>,
     by_seed: BTreeSet<(u64, Turn)>,
     pub(super) untried: Untried,
-    /// The job that tries waits out, and those of them that are new.
+    /// The dry run in a background job, and the new waits that it covers.
     pub(super) trial: Search<Tried>,
     pub(super) new_on_trial: BTreeSet<Turn>,
     pub(super) promises: Promises,
@@ -50,7 +52,7 @@ pub(crate) struct Waits {
     came: u64,
 }
 
-/// Whether a read has waited until only the time for the way back is left.
+/// Whether a long poll must be answered now, for the answer to arrive before its deadline.
 pub(super) fn is_over(read: &PendingRead, times: Times) -> bool {
     times.mono_us + u64::from(Wait::GRACE_MS) * 1000 >= read.deadline_us
 }
@@ -66,9 +68,9 @@ impl Waits {
         self.lines.keys().map(|(key, _)| key)
     }
 
-    /// Keeps a read that asks for `wait`.
+    /// Adds a blocked client. `read` is answered when the client is woken or times out.
     pub(crate) fn block(&mut self, wait: Arc<Wait>, read: PendingRead) {
-        // It was woken before, and another was faster.
+        // The client may have been woken before, and lost its element to a faster one.
         self.end_promises(|promise| promise.wait.run.seed == wait.run.seed);
         self.came += 1;
         let turn = (wait.since_ms, self.came);
@@ -85,23 +87,24 @@ impl Waits {
         self.counts.push(Count { wanted, index, read });
     }
 
-    /// Ends the wait and the promise of a client. Returns who is to be answered.
+    /// Ends a client's wait and reservation. Returns the requests to answer.
     pub(crate) fn leave(&mut self, seed: u64) -> Vec<Waiter> {
         self.end_promises(|promise| promise.wait.run.seed == seed);
         self.end(self.turns_of(seed))
     }
 
-    /// The write of a client was applied.
+    /// Ends a client's reservation, because its write was applied.
     pub(crate) fn applied(&mut self, seed: u64) {
         if self.is_empty() {
             return;
         }
         self.end_promises(|promise| promise.wait.run.seed == seed);
-        // Under ONCE its client may wait anew, on another connection. That write has its answer now.
+        // Under ONCE the client may be waiting again on another connection. That wait can now get the recorded answer.
         self.untried.new.extend(self.turns_of(seed));
     }
 
-    /// Takes note of a batch that is applied. `has_flushed`: it has emptied a shard.
+    /// Marks the lines of changed keys for a dry run. `has_flushed` says that the shard was emptied, which affects all
+    /// lines.
     pub(crate) fn note(&mut self, changes: &[(Bytes, Option<Bytes>)], has_flushed: bool) {
         let mut is_all = has_flushed;
         for change in changes.iter().filter_map(|(row, _)| changed(row)) {
@@ -118,7 +121,7 @@ impl Waits {
         }
     }
 
-    /// Forgets the waits that came from a store whose connection broke. It asks again.
+    /// Forgets the waits and reservations of a store whose connection broke. That store sends its requests again.
     pub(crate) fn peer_down(&mut self, peer: StoreId) {
         self.end_promises(|promise| promise.store == Some(peer));
         let is_its = |client: &BlockedClient| matches!(client.read.waiter, Waiter::Peer { store, .. } if store == peer);
@@ -136,13 +139,13 @@ impl Waits {
             promises,
             ..
         } = std::mem::take(self);
-        // Pops may still wait in it.
+        // Pops may still be waiting there.
         self.promises = promises;
         let blocked = clients.into_values().map(|client| client.read);
         blocked.chain(counts.into_iter().map(|count| count.read))
     }
 
-    /// Ends the waits and the promises whose time is over. Returns who is to be answered.
+    /// Ends the waits and reservations that have timed out. Returns the requests to answer.
     pub(crate) fn tick(&mut self, times: Times) -> Vec<Waiter> {
         self.end_promises(|promise| promise.until_us <= times.mono_us);
         let mut over = self.turns_where(|client| is_over(&client.read, times));
@@ -180,7 +183,7 @@ impl Waits {
         chosen.map(|(turn, _)| *turn).collect()
     }
 
-    /// What was promised may be there for the next one.
+    /// Ends the chosen reservations, and marks their lines for a dry run: the elements may be free for the next client.
     fn end_promises(&mut self, which: impl Fn(&Promise) -> bool) {
         let lines = self.promises.end(which).into_iter();
         self.untried
@@ -204,7 +207,7 @@ impl Waits {
         Some(client)
     }
 
-    /// The first wait behind `after` that is new, or on a key that has changed.
+    /// The first wait after `after` that is new, or on a key that has changed.
     pub(super) fn next(&self, untried: &Untried, after: Turn) -> Option<(Turn, &Wait)> {
         let behind = (after.0, after.1 + 1)..;
         let lines = untried.changed.iter().filter_map(|line| self.lines.get(line));
@@ -214,7 +217,7 @@ impl Waits {
         firsts.min().map(|turn| (*turn, &*self.clients[turn].wait))
     }
 
-    /// All such waits, for a job.
+    /// Copies all candidates, for a dry run in a background job.
     pub(super) fn copy_untried(&self) -> BTreeMap<Turn, Arc<Wait>> {
         let lines = self
             .untried
@@ -227,7 +230,7 @@ impl Waits {
             .collect()
     }
 
-    /// Has those of these waits tried out later that are still here.
+    /// Keeps these candidates for a later dry run, if they are still waiting.
     pub(super) fn try_later(&mut self, Untried { new, changed }: Untried) {
         self.untried
             .new

@@ -1,4 +1,5 @@
-//! Blocks clients at the leader, and wakes them when their keys have elements (rules W).
+//! The sequencer's handling of blocked clients: registers them, and wakes them when a dry run shows that their commands
+//! would find something (rules W). See `waits` for an overview.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use crate::pending::search::Searcher;
 use crate::pending::waiters::{PendingRead, Waiter};
 use crate::time::Times;
 
-/// After this time a promise ends, because its client may be gone without a word.
+/// A reservation ends after this time, because its client may have gone without notice.
 const PROMISE_US: u64 = 500_000;
 
 impl Sequencer {
@@ -39,7 +40,8 @@ impl Sequencer {
         self.output.answer(read.waiter, answer);
     }
 
-    /// Whether clients are blocked or have promises, so that each turn of the replica must end with [`Sequencer::wake`].
+    /// Whether clients are blocked or have reservations. If so, each turn of the replica must end with
+    /// [`Sequencer::wake`].
     #[inline]
     pub(crate) fn has_blocked(&self) -> bool {
         !self.waits.is_empty()
@@ -62,7 +64,7 @@ impl Sequencer {
             self.take_tried(times, tried);
         }
         let waits = &mut self.waits;
-        // While a job tries earlier ones out, nobody may be promised what they will find.
+        // While a job dry-runs earlier waits, the elements that they will find must not be reserved for others.
         if waits.trial.is_under_way()
             || waits.next(&waits.untried, (0, 0)).is_none()
             || !Trial::can_promise(waits.promises.given().len())
@@ -89,7 +91,7 @@ impl Sequencer {
         Ok(())
     }
 
-    /// Has a job try the waits out. What changes meanwhile is noted for the next trial.
+    /// Starts the dry run as a background job. Changes in the meantime are recorded for the next one.
     fn begin_trial(&mut self, searcher: &mut impl Searcher, shard: &ShardState<'_>, trial: Trial) {
         let waits = &mut self.waits;
         let promised: Vec<_> = waits
@@ -123,7 +125,7 @@ impl Sequencer {
         }
         for (turn, is_promised) in tried.woken {
             let Some(BlockedClient { wait, read }) = self.waits.remove(turn) else {
-                // It has left while the job ran, so what it would have taken is there for another.
+                // The client left while the job ran, so its element is free for another.
                 self.waits.note(&[], true);
                 continue;
             };

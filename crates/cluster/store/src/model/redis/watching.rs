@@ -1,4 +1,7 @@
-//! When a leader may trust its table of watched keys, and how large the tables get (rules V).
+//! WATCH at the leader (rules V): when the in-memory table of watched keys can be trusted, and how its size is bounded.
+//!
+//! WATCH gives the client a mark for each key, and EXEC brings the marks back. The leader checks them just before it
+//! proposes the transaction, and puts the verdicts into the entry, so that all replicas agree.
 
 use quorate_model_redis::watches::{self, BYTES_MAX, Origin, Watches};
 use quorate_proto::{Answer, Op, Query};
@@ -30,8 +33,8 @@ pub(super) fn origin_of(shard: &ShardState<'_>, times: Times) -> Origin {
 }
 
 impl Sequencer {
-    /// The table, which is empty unless this replica has led ever since it was begun (V4): it knows nothing of what
-    /// another leader has proposed, nor of what a snapshot has brought.
+    /// The table of watches. It is reset unless this replica has led since it was created (V4), because it knows
+    /// nothing of another leader's proposals or of a snapshot's content.
     pub(super) fn own_watches(&mut self, shard: &ShardState<'_>) -> &mut Watches {
         let leads_in = shard.serves().then(|| shard.raft.term());
         if std::mem::replace(&mut self.watches_term, leads_in) != leads_in {
@@ -40,7 +43,7 @@ impl Sequencer {
         &mut self.watches
     }
 
-    /// The answer to a read as its client gets it: that to a WATCH has marks.
+    /// Adds the marks to the answer of a WATCH. Returns any other answer unchanged.
     #[inline]
     pub(super) fn mark_watched(
         &mut self,
@@ -72,9 +75,9 @@ impl Sequencer {
         }
     }
 
-    /// V2: whether every entry is applied that may break a watch of this write.
+    /// Whether this write's watches can be checked: every entry that may break one is applied (V2).
     pub(super) fn can_judge(&self, shard: &ShardState<'_>, op: &Op) -> bool {
-        // Writes that the core has refused never got their index.
+        // Writes that Raft has refused never got their index.
         self.watches.in_doubt_until(op).min(shard.last_taken().0) <= shard.applied.index.0
     }
 }
@@ -99,7 +102,7 @@ pub(crate) fn bound_watches(all: &mut [(&mut Sequencer, ShardState<'_>)], ticks:
             .iter()
             .filter_map(|(sequencer, _)| sequencer.watches.oldest_us())
             .min();
-        // Half of the time at once, because each pass looks at every key.
+        // Drop half of the age range at once, because each pass visits every key.
         let through_us = oldest.map_or(now_us, |oldest| oldest.midpoint(now_us).max(oldest));
         forget_through(all, through_us);
     }
