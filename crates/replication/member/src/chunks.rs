@@ -40,7 +40,7 @@ impl<P: Clone> Chunks<P> {
         (!self.is_last_sent).then_some((self.next, &self.position))
     }
 
-    /// Notes that the next chunk was sent. The one after it begins at `behind`; `None` if it was the last.
+    /// Records that the next chunk was sent. `behind` is where the following chunk begins, or `None` after the last.
     pub fn sent(&mut self, behind: Option<P>, now: u64) {
         if self.in_flight.is_empty() {
             self.progress_at = now; // the sender may have waited for its turn
@@ -54,7 +54,7 @@ impl<P: Clone> Chunks<P> {
         self.sent_at = now;
     }
 
-    /// The receiver has all chunks before `number`. Returns whether it had fewer before.
+    /// Records that the receiver has all chunks before `number`. Returns whether that is progress.
     pub fn arrived_before(&mut self, number: u32, now: u64) -> bool {
         let oldest = self.next - self.in_flight.len() as u32;
         let arrived = number.min(self.next).saturating_sub(oldest);

@@ -7,8 +7,9 @@
 //!
 //! # A turn
 //!
-//! Between two turns the host tells the member what happened ([`Member::step`], [`Member::tick`], [`Member::propose`],
-//! [`Member::written`], …). At the end of a turn it carries out what the member asks for:
+//! A turn is one iteration of the host's event loop. The host first tells the member what happened ([`Member::step`],
+//! [`Member::tick`], [`Member::propose`], [`Member::written`], …). At the end of the turn it carries out what the
+//! member asks for:
 //!
 //! ```
 //! use quorate_member::{Log, LogToken, LogWrite, LogWrites, Member, Rounds};
@@ -103,7 +104,7 @@
 //! - Tokens rise for as long as the process runs. [`Member::written`] is called with a token only once all earlier
 //!   writes of that member are durable too.
 //! - The data of a snapshot is durable before [`Member::append`] gets the work that contains the snapshot, because the
-//!   log then starts behind it (P5).
+//!   log then starts after it (P5).
 //! - Entries are compacted ([`Member::compact`]) only once their effects are durable.
 //!
 //! # Other types

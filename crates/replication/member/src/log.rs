@@ -7,10 +7,10 @@ use std::collections::VecDeque;
 
 use quorate_raft::{ConfState, Entry, HardState, Index, Snapshot, SnapshotMeta, Storage, StorageError, Term};
 
-/// Room for so many entries stays when the log is compacted.
+/// Compaction keeps capacity for at least this many entries.
 const ENTRIES_KEPT: usize = 64;
 
-/// Bytes that an entry takes in memory beside its payload.
+/// Bytes that an entry takes in memory in addition to its payload.
 const ENTRY_OVERHEAD: u64 = 64;
 
 /// Bytes that an entry counts in [`Log::bytes`].
@@ -19,7 +19,7 @@ pub fn entry_bytes(entry: &Entry) -> u64 {
     ENTRY_OVERHEAD + entry.payload.len() as u64
 }
 
-/// The entries behind a position, the *base*.
+/// The in-memory log: the entries after a position called the *base*.
 #[derive(Debug, Default)]
 pub struct Log {
     /// The state that the core starts from.
@@ -49,7 +49,7 @@ impl Log {
         }
     }
 
-    /// The same entries, for a core that restarts from another state.
+    /// Keeps the entries, but replaces the state that a restarted core begins with.
     pub(crate) fn restarted(self, hard_state: HardState, snapshot: SnapshotMeta) -> Self {
         Self {
             initial: (hard_state, snapshot.conf_state.clone()),
@@ -118,8 +118,7 @@ impl Log {
         &self.snapshot
     }
 
-    /// Appends entries. The first one replaces the entry at its index, and all behind it. Returns the replaced entries,
-    /// newest first.
+    /// Appends entries, first truncating the log at the first one's index. Returns the replaced entries, newest first.
     pub(crate) fn append(&mut self, entries: &[Entry]) -> Vec<Entry> {
         let mut replaced = Vec::new();
         let Some(first) = entries.first() else {
@@ -155,14 +154,14 @@ impl Log {
             self.payload_bytes -= entry.payload.len() as u64;
             self.base = (entry.index, entry.term);
         }
-        // Otherwise each group would keep the room of its busiest moment for ever.
+        // Otherwise each group would keep its peak capacity for ever.
         if self.entries.capacity() > ENTRIES_KEPT.max(8 * self.entries.len()) {
             self.entries.shrink_to(ENTRIES_KEPT.max(2 * self.entries.len()));
         }
         self.base
     }
 
-    /// Removes all entries; the log continues behind the snapshot (P5).
+    /// Removes all entries; the log continues after the snapshot (P5).
     pub(crate) fn reset(&mut self, snapshot: SnapshotMeta) {
         self.entries.clear();
         self.payload_bytes = 0;

@@ -1,4 +1,4 @@
-//! The order in which log writes go to the disk.
+//! Orders log writes so that a large one does not block the others (head-of-line blocking).
 //!
 //! One very large batch at a time is written in steps. Between two steps the host writes, syncs and reports the batches
 //! that came meanwhile, so that one large value does not hold up the commits of all other shards. A batch must wait,
@@ -37,7 +37,7 @@ pub struct LogQueue {
     /// The newest batch that came, and the newest one up to which everything was reported.
     newest: LogToken,
     reported: LogToken,
-    /// Written before an older batch, and not reported yet.
+    /// Batches that overtook an older one and are not reported yet, with their shards.
     ahead: Vec<(LogToken, Vec<ShardId>)>,
 }
 

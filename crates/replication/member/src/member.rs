@@ -1,4 +1,5 @@
-//! The member: the consensus core, and the responses that wait for log writes.
+//! [`Member`] wraps the Raft core. It turns the core's output into log writes, and withholds each response until the
+//! write that it acknowledges is durable.
 
 use std::collections::VecDeque;
 use std::ops::Deref;
@@ -21,7 +22,7 @@ const LARGE_BYTES_MIN: usize = 4 << 20;
 /// It derefs to [`RawNode`], whose state can be read this way but not changed.
 pub struct Member<R> {
     core: RawNode<Log>,
-    /// Records of this shard in the log belong to the member.
+    /// The shard under which the member's records are stored in the shared log.
     shard: ShardId,
     reads: Reads<R>,
     /// Responses that wait for a log write, oldest first.
@@ -39,7 +40,7 @@ pub struct Member<R> {
 /// The immediate result of [`Member::append`].
 #[derive(PartialEq, Eq, Debug, Default)]
 pub struct Appended {
-    /// To be sent now. `None` if they wait for a log write.
+    /// The responses to send at once. `None` if there are none, or they wait for a log write.
     pub answers: Option<Vec<Message>>,
     /// Entries that were replaced by another leader's, newest first.
     pub replaced: Vec<Entry>,
@@ -121,7 +122,8 @@ impl<R> Member<R> {
 
     // ---- a turn ----
 
-    /// Starts a round for the reads that came since the last one (R1). Call it once a turn, before [`Member::ready`].
+    /// Starts one read-index round for all reads that came since the last one (R1). Call it once a turn, before
+    /// [`Member::ready`].
     ///
     /// # Errors
     ///
@@ -290,7 +292,7 @@ impl<R> Member<R> {
         ((index, term) != before).then_some(LogOp::Compact { shard, index, term })
     }
 
-    /// Adds a record about this member to a turn's log writes, behind its earlier ones. Returns the token of the write.
+    /// Adds a record about this member to a turn's log writes, after its earlier ones. Returns the token of the write.
     pub fn store(&self, op: LogOp, writes: &mut LogWrites) -> LogToken {
         let (token, batch) = match self.separate {
             Some(_) => writes.separate(self.shard),

@@ -1,4 +1,7 @@
-//! Linearizable reads: how a quorum confirms them, and when they can be answered.
+//! Linearizable reads by read index (Raft thesis §6.4).
+//!
+//! The leader notes its commit index and confirms its leadership with a *round* of heartbeats to a quorum. All reads
+//! that came since the last round share the next one. The rules:
 //!
 //! - R1: only a round that began after a read came can confirm it.
 //! - R2: a read is answered once the index that the round returned is applied.
@@ -125,7 +128,7 @@ impl<R> Reads<R> {
         unconfirmed.map(|waiting| waiting.read).chain(confirmed).collect()
     }
 
-    /// The response to a round may be lost. Its reads, and those of earlier rounds, join the next one.
+    /// Moves the reads of `round` and of earlier rounds to the next one, because the response may have been lost.
     pub fn ask_again(&mut self, round: ReadContext) {
         while let Some(first) = self.rounds.first_entry()
             && *first.key() <= round

@@ -1,4 +1,5 @@
-//! A turn's log writes: one that all members of a host share, and separate ones for large appends.
+//! Group commit: collects the log writes of one event-loop iteration (a "turn"). All members of a host share one write
+//! and one sync; large appends get separate writes.
 
 use quorate_raft::{HardState, Index, ReplicaId, Term};
 use quorate_storage::ShardId;
@@ -20,7 +21,7 @@ pub type LogWrite = (LogToken, LogBatch);
 pub struct LogWrites {
     token: LogToken,
     shared: LogBatch,
-    /// The shard's number in this list is its token's distance from the shared one, less one.
+    /// The separate writes. The one at position `i` has the token `token + 1 + i`.
     separate: Vec<(ShardId, LogBatch)>,
 }
 
@@ -81,7 +82,7 @@ impl LogWrites {
     }
 }
 
-/// The first records in the log of a member that begins behind a position: a new member (P4), one whose snapshot was
+/// The first records in the log of a member that begins after a position: a new member (P4), one whose snapshot was
 /// only half installed (P5), or one whose log was damaged (P3).
 #[must_use]
 pub fn first_records(
