@@ -81,7 +81,7 @@ pub enum RouteMode {
     Redirect,
 }
 
-/// Which replica may answer a read. What the one on this node cannot answer goes to the leader, as all writes do.
+/// Which replica may answer a read. If the local replica cannot answer, the read goes to the leader, as all writes do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ReadFrom {
     /// Only the leader.
@@ -96,10 +96,10 @@ pub enum ReadFrom {
 /// A request of a client of this node.
 #[derive(Clone, Debug)]
 pub struct ClientRequest {
-    /// Its id.
+    /// The id under which the outcome is reported.
     pub id: RequestId,
-    /// The connection that it came on. Requests of one stream for one target take effect in the order in which they
-    /// arrive, except for writes whose outcome is unknown.
+    /// The client's connection. Requests of one stream for one target take effect in the order of their arrival, except
+    /// for writes whose outcome is unknown.
     pub stream: u64,
     /// The shard that it is for.
     pub target: Target,
@@ -115,12 +115,13 @@ pub struct ClientRequest {
     pub timeout_ms: u32,
 }
 
-/// What a driver may try before it makes a [`ClientRequest`] without a session for a key of `slot`. The store must have got
-/// the earlier requests of that stream and slot, and `times` must have been read after the command was received.
+/// The fast path, which a driver may try before it makes a [`ClientRequest`] without a session for a key of `slot`. The
+/// store must have received the earlier requests of that stream and slot, and `times` must have been read after the
+/// command arrived.
 pub trait FastPath {
     /// The answer, if the leader is here and has it at once.
     fn read(&mut self, times: Times, stream: u64, slot: u16, query: &Query) -> Option<Answer>;
-    /// Returns whether the write is taken. Then it ends like a request with this id.
+    /// Returns whether the write was taken. If so, its outcome is reported under `id`, like that of any request.
     fn write(
         &mut self,
         times: Times,
@@ -138,16 +139,16 @@ impl std::fmt::Debug for dyn FastPath {
     }
 }
 
-/// A read that waits until its client has room for the answer: see [`Store::read_within`](crate::Store::read_within).
+/// A read that waits until its client can buffer the answer: see [`Store::read_within`](crate::Store::read_within).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Deferred {
     /// The id of its request.
     pub id: RequestId,
-    /// Its stream.
+    /// The request's stream.
     pub stream: u64,
-    /// Its target.
+    /// The request's target.
     pub target: Target,
-    /// How long its answer was; 0 if that is not known.
+    /// The size of the answer that did not fit; 0 if unknown.
     pub bytes: u32,
 }
 
@@ -185,19 +186,19 @@ pub enum Refusal {
     /// An entry of another term was committed in its place (O1).
     #[error("the write was superseded by another leader's")]
     Superseded,
-    /// No leader proposed it, and meanwhile a later request of its stream had taken effect.
+    /// The request was not proposed, and meanwhile a later request of its stream took effect.
     #[error("a later command of the connection took effect first")]
     Overtaken,
-    /// The deadline passed before an earlier request of its stream was decided, or behind a script or a hold.
+    /// The deadline passed while the request waited for an earlier one of its stream, a script, a lock or a slow read.
     #[error(
         "an earlier command of the connection was not decided in time, or a script held up the shard, or a transaction over shards its slot, \
          or the read took too long"
     )]
     Behind,
-    /// It was not sent, because it builds on an earlier write that is not known to be applied (Q1).
+    /// The request was not sent, because it depends on an earlier write that is not known to be applied (Q1).
     #[error("an earlier write of the pipeline has failed")]
     EarlierFailed,
-    /// Its script needs keys of other slots, or was sent behind one that does. The coordinator can run it (Q3).
+    /// The script needs keys of other slots, or was sent after one that does. The coordinator can run it (Q3).
     #[error("the script needs keys of other slots")]
     LeavesSlot,
     /// Too many requests under way.
@@ -209,7 +210,7 @@ pub enum Refusal {
     /// This node knows no shard that has the slot.
     #[error("no shard holds the slot")]
     NoShard,
-    /// It was meant for a whole shard, and the shard was split.
+    /// The request was meant for a whole shard, and the shard was split.
     #[error("the shard was split meanwhile")]
     ShardSplit,
     /// The key does not fit the engine.
@@ -234,7 +235,7 @@ pub enum Refusal {
 pub struct ShardRoute {
     /// The shard.
     pub shard: ShardId,
-    /// What it holds; never empty.
+    /// The shard's range; never empty.
     pub span: Span,
     /// The store that leads, if known.
     pub leader: Option<StoreId>,
@@ -260,16 +261,16 @@ impl From<&Region> for ShardRoute {
 pub enum Notice {
     /// A write has changed keys.
     KeysChanged {
-        /// Their names.
+        /// The changed keys.
         keys: Vec<Bytes>,
-        /// Its request, if that is known to be one of this worker's clients.
+        /// The write's request, if it is known to come from one of this worker's clients.
         by: Option<RequestId>,
     },
     /// A script has read keys that it does not declare. This comes before their later changes.
     KeysRead {
         /// The id of its client, which may be anywhere in the cluster.
         client: u64,
-        /// Their names.
+        /// The keys that were read.
         keys: Vec<Bytes>,
     },
     /// Any key may have changed.

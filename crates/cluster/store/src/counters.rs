@@ -1,4 +1,4 @@
-//! What a store counts for its operators, and how counters are declared.
+//! The store's counters, which are exported as metrics, and the macro that declares them.
 
 /// A counter as operators see it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

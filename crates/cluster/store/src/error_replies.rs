@@ -1,5 +1,5 @@
-//! The error replies for requests without an answer. Client libraries look at the first word, and Quorate's own client
-//! also at others.
+//! The texts of the error replies for requests that were refused or whose outcome is unknown. Client libraries match on
+//! the first word, and Quorate's own client also on later ones.
 
 use quorate_proto::UnknownReason;
 

@@ -14,7 +14,7 @@ use crate::model::Round;
 use crate::model::rsm::Policy;
 use crate::pending::jobs::Job;
 
-/// A driver may send responses with answers from this size on by another connection. All others keep their order.
+/// The driver may send responses of at least this size over a separate connection. All other messages keep their order.
 pub const BULK_ANSWER_BYTES_MIN: usize = 256 << 10;
 
 /// Ticks between two heartbeats to the controller's leader: one second at default settings.
@@ -22,9 +22,9 @@ pub const HEARTBEAT_EVERY_TICKS: u64 = 20;
 
 /// An event that the driver reports.
 ///
-/// If the store has several workers, the first one gets what concerns peers, the registration and the disk's space, and the
-/// worker of a shard gets a transfer. Each gets ticks and the shutdown, and what concerns its own clients, log and requests
-/// to the engine.
+/// If the store has several workers, the first gets the inputs about peers, the registration and disk space, and a
+/// shard's worker gets its leader transfers. Every worker gets ticks, the shutdown, and the inputs about its own
+/// clients, log and engine requests.
 #[derive(Clone, Debug)]
 pub enum Input {
     /// A client of this node sent a request.
@@ -40,7 +40,7 @@ pub enum Input {
     WorkerLink {
         /// The peer.
         from: StoreId,
-        /// The [link](crate::Store::link) that the worker link has begun with.
+        /// The [number](crate::Store::link) of the peer's main connection when the worker link was opened.
         link: u64,
         /// The number of the sending worker.
         number: usize,
@@ -53,7 +53,7 @@ pub enum Input {
         store: StoreId,
         /// The protocol version of the connection: the newest that both sides know.
         version: u16,
-        /// The peer's timing. Older versions do not tell it, and are taken to have this store's.
+        /// The peer's lease settings. Older versions send none, and are assumed to have this store's.
         timing: Option<LeaseTiming>,
     },
     /// As [`Input::PeerUp`], for a connection through a third store. It has no worker links, so the first worker sends for all.
@@ -101,34 +101,34 @@ pub enum Input {
     /// The driver sends a command to the controller. The answer comes like that to a client's request. The store
     /// repeats the command until there is an answer, so without one it goes on until the store stops.
     AskController {
-        /// The driver's name for it.
+        /// The id under which the answer is reported.
         id: RequestId,
         /// What is asked.
         command: ControlCommand,
     },
-    /// The driver changes the users. The outcome is Ok once they are in force on every node (U2), Nil if another change has
-    /// taken the number, and unknown if the controller has recorded them and most stores do not confirm that.
+    /// The driver changes the users. The outcome is Ok once they are in force on every node (U2), Nil if a concurrent
+    /// change won, and unknown if the controller has recorded them but most stores do not confirm it.
     ChangeUsers {
-        /// The driver's name for it.
+        /// The id under which the outcome is reported.
         id: RequestId,
         /// One more than that of the [users](crate::Store::users) from which the table was made.
         change: u64,
         /// The new table.
         table: Bytes,
     },
-    /// So many clients of this node subscribe to a topic now.
+    /// The number of this node's subscribers to a topic has changed.
     Subscribers {
         /// The topic.
         topic: Topic,
-        /// How many.
+        /// The new number of subscribers.
         count: u32,
     },
-    /// A client of this node sets which events of keys the cluster publishes.
+    /// A client of this node sets which keyspace notifications the cluster publishes.
     KeyEvents(KeyEvents),
     /// Whether any client of this worker tracks keys now. While one does, [`Effects::notices`] tells of all changes.
     Tracking(bool),
-    /// The outcome is Ok once all workers of the connected stores know of the subscribers, the events and the tracking that
-    /// were reported before, or have been silent for too long (E4).
+    /// Asks for a barrier. The outcome is Ok once all workers of the connected stores know of the subscriptions,
+    /// notifications and tracking reported so far, or have been silent for too long (E4).
     Confirm(RequestId),
     /// The driver has checked the space on the disk of the Raft log (H1).
     DiskSpace {
@@ -175,7 +175,8 @@ pub struct Effects {
     pub rounds: Vec<Round>,
     /// Work for other threads. The driver passes the result of each to [`crate::Store::job_ended`].
     pub jobs: Vec<Job>,
-    /// News for this worker's subscribers, and for its clients that track keys. It comes before the replies, too.
+    /// Notices for this worker's subscribers and key-tracking clients. Unlike the order of the fields, deliver them
+    /// before the replies.
     pub notices: Vec<Notice>,
     /// Messages for this node's subscribers, in order.
     pub published: Vec<Published>,
@@ -229,15 +230,15 @@ pub struct StoreOptions {
     pub leases: bool,
     /// How far two clocks may drift apart, as a fraction (L1).
     pub clock_drift_max: f64,
-    /// Ticks without requests after which a shard sleeps (rules Z). 0 means never.
+    /// Ticks without requests after which a shard hibernates (rules Z). 0 means never.
     pub sleep_after_ticks: u64,
     /// Bytes of log entries that a shard keeps for followers that lag. A follower that lags further gets a snapshot.
     pub log_retention_bytes: u64,
-    /// The same for all shards of the store together.
+    /// Bytes of log entries that all shards of the store keep together.
     pub log_retention_store_bytes: u64,
     /// Log entries that a shard keeps.
     pub log_retention_entries: u64,
-    /// Whether those three bounds hold. If not, logs keep all their entries.
+    /// Whether logs are compacted to the three retention limits. If not, they keep all their entries.
     pub log_compaction: bool,
     /// Bytes that all shards may apply before the engine is made durable.
     pub durable_every_bytes: u64,
@@ -291,7 +292,7 @@ impl Default for StoreOptions {
             log_compaction: true,
             durable_every_bytes: 32 << 20,
             answers_bytes_max: 128 << 20,
-            // Less than a full sweep of elements, of which 32 may follow each other.
+            // Less than one full sweep of a collection's elements, so that sweeps, up to 32 in a row, run as jobs.
             work_rows_max: 768,
             append_bytes_max: 1 << 20,
             snapshot_chunk_bytes: 64 << 10,
@@ -310,7 +311,7 @@ impl Default for StoreOptions {
     }
 }
 
-/// Those of the [`StoreOptions`] that must be the same on all stores for leases to be used (L5).
+/// The [`StoreOptions`] that must be the same on all stores for leases to be used (L5).
 #[derive(Clone, Copy, PartialEq, Debug)]
 #[allow(missing_docs, reason = "the options explain them")]
 pub struct LeaseTiming {
@@ -321,7 +322,7 @@ pub struct LeaseTiming {
 }
 
 impl StoreOptions {
-    /// What peers compare with their own.
+    /// The lease settings, which peers compare with their own.
     #[must_use]
     pub fn lease_timing(&self) -> LeaseTiming {
         LeaseTiming {
@@ -332,7 +333,8 @@ impl StoreOptions {
         }
     }
 
-    /// The same as [`Self::work_rows_max`] for all reads of a turn, and for all its entries.
+    /// Rows that the reads of one event-loop iteration may touch on the store's thread. Applying entries has a budget
+    /// of the same size.
     #[must_use]
     #[inline]
     pub fn turn_rows_max(&self) -> u64 {

@@ -1,10 +1,19 @@
-//! The shards of one node, as a deterministic machine: it takes inputs and returns effects.
+//! The multi-Raft layer of a node: all its shard replicas, as one deterministic state machine without I/O.
 //!
-//! [`Store`] holds one replica of each of its shards. A driver (a reactor thread, or the simulator) passes it
-//! [`Input`]s with the current time, performs the [`Effects`], and reports when they are done. Nothing here reads a
-//! clock, opens a socket or starts a thread.
+//! The key space is divided into shards, each replicated by its own Raft group. A [`Store`] holds this node's replicas.
+//! It routes clients' requests to the leaders, replicates and applies writes, serves linearizable reads, and carries
+//! out splits, membership changes, snapshots and repairs. The controller, which places the shards, is itself the state
+//! machine of shard 0.
 //!
-//! Each part imports only those below it in this table:
+//! A *driver* (a reactor thread of the server, or the simulator) passes the store [`Input`]s with the current time,
+//! performs the [`Effects`], and reports when they are done. Nothing here reads a clock, opens a socket or starts a
+//! thread, so the simulator can replay a whole cluster from a seed. To follow a request, start at `store/mod.rs` and
+//! `replica/mod.rs`.
+//!
+//! A *turn* is one iteration of the driver's event loop, a *job* is background work on a thread pool, and a *row* is a
+//! key-value pair in the storage engine. Codes such as (P3) name rules in docs/internals.
+//!
+//! Each module imports only those below it in this table:
 //!
 //! | folder | what it owns |
 //! | --- | --- |

@@ -1,8 +1,12 @@
-//! Steps that wait until something is durable.
+//! Orders multi-step changes on disk, so that a crash at any point leaves a state that the store can recover from.
 //!
-//! Several rules are sequences of steps with a wait between them: a batch of the state engine, or a write of the log,
-//! must be durable before the next step. Otherwise a crash could undo the first step and keep the second. The queue
-//! here holds each such step as a [`Next`], and `Store::take_step` takes it.
+//! The storage engine and the Raft log become durable independently and asynchronously, and no write spans both. If a
+//! change took its steps without waiting, a crash could undo the first and keep the second: for example, reset the log
+//! to a snapshot that the engine has lost.
+//!
+//! So each later step is queued here as a [`Next`], under the engine batch or log write that must be durable first.
+//! When the driver reports that, `Store::take_step` runs the step. The queue is only in memory; after a crash
+//! `store::open` works out the remaining steps from what it finds on disk.
 //!
 //! | sequence | steps |
 //! | --- | --- |
@@ -24,22 +28,22 @@ use quorate_storage::engine::BatchSeq;
 
 use crate::model::garbage::Garbage;
 
-/// A step. If it names a replica that is gone by then, it is skipped.
+/// A step that waits for durability. It is skipped if it names a replica that is gone by then, except for `Erase`.
 #[derive(Clone, Debug)]
 pub(crate) enum Next {
     /// The replica begins to take part, and its first records go to the log.
     WriteFirstRecords(ReplicaId),
-    /// The log has the first records, so the replica counts as new no longer.
+    /// The log has the first records, so clear the descriptor's `is_new` flag.
     FinishCreation(ReplicaId),
     /// Reset the log to the position of the snapshot in the engine.
     ResetLog(ReplicaId),
-    /// Start the log over behind what the engine has applied, in a term above all those in which something may be lost.
+    /// Restart the log after the engine's applied index, in a term above all those in which data may have been lost.
     StartLogOver(ReplicaId, Term),
     /// The new log exists, so the replica follows leaders, without a vote.
     Follow(ReplicaId, Term),
     /// The replica has caught up with everything that it may have lost, and may vote again.
     Trust(ReplicaId),
-    /// The replica is its shard's only member. It campaigns, and leads.
+    /// The replica is its shard's only member, so let it elect itself.
     LeadAlone(ReplicaId),
     /// Erase the data and the log of a removed replica.
     Erase(ReplicaId, Vec<Garbage>),
@@ -47,7 +51,7 @@ pub(crate) enum Next {
     Drop(Vec<Garbage>),
     /// The store may write what this version of the cluster introduced.
     UseVersion(u16),
-    /// The store tells the others that it has these users durably.
+    /// Tell the other stores that this edition of the users is durable here.
     TellOfUsers(quorate_proto::Edition),
 }
 
@@ -70,13 +74,13 @@ impl Durability {
         batch <= self.batch
     }
 
-    /// `next` follows when `batch` is durable. The engine is asked for that at the end of the current input.
+    /// Queues `next` until `batch` is durable. The engine is asked to flush at the end of the current input.
     pub(crate) fn after_batch(&mut self, batch: BatchSeq, shard: ShardId, next: Next) {
         let at = self.after_batch.partition_point(|(other, ..)| *other <= batch);
         self.after_batch.insert(at, (batch, shard, next));
     }
 
-    /// `next` follows when the log write `token` is durable.
+    /// Queues `next` until the log write `token` is durable.
     pub(crate) fn after_log(&mut self, token: LogToken, shard: ShardId, next: Next) {
         self.after_log.push((token, shard, next));
     }
@@ -108,7 +112,7 @@ impl Durability {
         self.requested > self.batch
     }
 
-    /// The engine is durable up to `batch`. Returns whether it was not so far before.
+    /// Records that the engine is durable up to `batch`. Returns whether that is progress.
     pub(crate) fn engine_reached(&mut self, batch: BatchSeq) -> bool {
         let is_news = batch > self.batch;
         self.batch = self.batch.max(batch);

@@ -1,4 +1,4 @@
-//! The health of this store and of its peers (rules H). `wellness` acts on it.
+//! The disk health of this store and of its peers (rules H). `health_checks` updates it and reports it to the peers.
 //!
 //! H1: A store is *full* while its disk has less space left than the low-space mark. Space that the state engine will
 //! need for the data that it has, to flush memory and to merge, counts as used. A full store tells its peers, and hands
@@ -52,7 +52,7 @@ impl Health {
         self.own.is_full
     }
 
-    /// The first worker, which watches the disk, has told whether it is full.
+    /// Adopts the disk state from the first worker, which watches the disk.
     pub(crate) fn note_full(&mut self, is_full: bool) {
         self.own.is_full = is_full;
     }
@@ -63,12 +63,12 @@ impl Health {
         self.own.is_full || !self.peers.is_empty()
     }
 
-    /// The engine has made more durable.
+    /// Records that more of the engine has become durable.
     pub(crate) fn engine_progressed(&mut self, tick: u64) {
         self.durable_tick = tick;
     }
 
-    /// The log got a write.
+    /// Records when a write was handed to the log.
     pub(crate) fn log_given(&mut self, token: LogToken, now_us: u64) {
         self.pending.push_back((token, now_us));
     }

@@ -1,4 +1,5 @@
-//! Hands jobs to the driver.
+//! Starts background jobs, which the driver runs on its thread pools, and extends the deadlines of requests that wait
+//! for them.
 
 use quorate_proto::{Feature, Outcome};
 use quorate_storage::engine::EngineError;
@@ -12,7 +13,7 @@ use crate::pending::waiters::Waiter;
 const PROLONGED_MS: u32 = 4_000;
 
 impl Host {
-    /// Has `work` done on another thread.
+    /// Queues `work` for another thread. `wake` says whom to resume when it ends.
     pub(crate) fn begin_job<T: Send + 'static>(
         &mut self,
         kind: JobKind,
@@ -47,7 +48,7 @@ impl Host {
         *deadline_us = now_us + more_us;
     }
 
-    /// Has a value of many parts freed on another thread.
+    /// Drops a large value on another thread, because freeing it would stall this one.
     pub(crate) fn discard(&mut self, value: impl Send + 'static) {
         self.begin_job(JobKind::Short, Wake::Nobody, move || drop(value));
     }

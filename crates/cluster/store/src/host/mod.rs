@@ -1,4 +1,5 @@
-//! What all parts of a store share. A model never gets it.
+//! [`Host`]: the context that all components of a store share. It has the storage engine, the settings, the peers and
+//! the outgoing effects. Models get only narrow traits that it implements.
 //!
 //! | file | what it has |
 //! | --- | --- |
@@ -8,9 +9,9 @@
 //! | `pending_actions` | work that one part leaves for another |
 //! | `jobs` | work for other threads |
 //! | `durability` | steps that wait until something is durable |
-//! | `spaces` | fresh spaces, and the removal of data that nothing refers to |
-//! | `health`, `wellness` | full and slow disks (rules H) |
-//! | `post` | the way by which a model reaches other stores |
+//! | `spaces` | unused key prefixes, and garbage collection of abandoned ones |
+//! | `health`, `health_checks` | full and slow disks (rules H) |
+//! | `messaging` | how a model reaches other stores |
 
 pub(crate) mod durability;
 pub(crate) mod health;
@@ -59,7 +60,8 @@ use crate::workers::notes::Note;
 use crate::workers::registry::Registry;
 use crate::workers::team::Team;
 
-/// Its parts keep their fields to themselves. Only the options, the counters and the effects are plain data.
+/// The shared context of a store's components. Except for options, counters and effects, its fields are changed through
+/// their methods.
 pub(crate) struct Host {
     pub(crate) process: Process,
     pub(crate) team: Team,
@@ -287,7 +289,7 @@ impl Host {
         self.durability.after_batch(batch, shard, Next::Drop(garbage));
     }
 
-    /// Removes the next slice of such data.
+    /// Deletes the next slice of the data that awaits garbage collection.
     pub(crate) fn remove_garbage(&mut self) -> Result<(), EngineError> {
         let mut scattered = std::mem::take(&mut self.spaces.scattered);
         if let Some(batch) = scattered.next(self)? {
@@ -308,9 +310,9 @@ impl Host {
         Ok(())
     }
 
-    /// The store has met data that this version introduced: an entry, or a part of a snapshot. So the cluster has
-    /// switched, and this store may use the version too. The record need not be durable first: it comes before that
-    /// data in the engine, so if a crash loses the record, the store will meet the data again.
+    /// Records that an entry or a snapshot used this cluster version, which proves that the cluster has switched to it.
+    /// The record need not be durable first: it precedes that data in the engine, so if a crash loses it, the store
+    /// meets the data again.
     pub(crate) fn note_version(&mut self, version: u16) -> Result<(), EngineError> {
         if self.version.note(version) {
             self.record_version(version)?;

@@ -1,4 +1,4 @@
-//! The connections to other stores.
+//! The table of connected peers. The driver owns the sockets; this is what the store knows about them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use crate::workers::notes::Path;
 #[derive(Debug, Default)]
 pub(crate) struct PeerTable {
     up: BTreeMap<StoreId, PeerLink>,
-    /// Those whose `LeaseTiming` is not this store's.
+    /// The connected peers whose `LeaseTiming` differs from this store's.
     other_timing: BTreeSet<StoreId>,
     /// Connections so far. All workers count alike, since they learn of the same ones in the same order.
     links: u64,

@@ -1,4 +1,5 @@
-//! Work that one part leaves for another. `Store::run_queues` hands it on before the call ends.
+//! Queues of work that one component of the store leaves for another, which it cannot borrow at that moment.
+//! `Store::run_queues` drains them before the current call returns.
 
 use std::collections::VecDeque;
 
@@ -21,12 +22,12 @@ pub(crate) struct PendingActions {
     instructions: Vec<Instruction>,
     /// Shards that got their state from a split. Snapshots that are being received for them are no longer needed.
     obsolete_snapshots: Vec<ShardId>,
-    /// Shards whose replica is to be removed, with the information that says so. That happens between turns, since it
-    /// changes the places of other replicas.
+    /// Shards whose replica is to be removed, with the report that says so. Removal happens between turns, because it
+    /// changes the indexes of other replicas.
     to_remove: Vec<(ShardId, ShardInfo)>,
 }
 
-/// News of a request of this node's clients, for `Requests`.
+/// An event about a request of this node's clients, for `Requests` to handle.
 #[derive(Debug)]
 pub(crate) enum RequestEvent {
     /// A replica of this worker is to serve a read, although it may not lead.

@@ -1,4 +1,4 @@
-//! The way by which a model reaches other stores, workers and the driver.
+//! Implements the interface through which a model sends messages to other stores, to other workers and to the driver.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, Feature, PeerMessage, Published, Topic};
@@ -76,7 +76,7 @@ impl Post for Host {
 
     fn keep(&mut self, key: Bytes, value: Bytes) -> Result<(), EngineError> {
         let batch = self.write(vec![(key, Some(value))])?;
-        // Nothing is to be dropped. But no log has the row, so the engine must be asked to make it durable.
+        // The empty drop only makes the engine flush this batch. No Raft log has the row, so it could not be replayed.
         self.drop_data(batch, ShardId(0), Vec::new());
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! This run of a store: whose it is, and how far it has come.
+//! The identity of the running store process, and its tick counter.
 
 use quorate_storage::Identity;
 
@@ -7,7 +7,7 @@ pub(crate) struct Process {
     /// Unique per process, so that ids made by an earlier process are never taken for this one's (R1).
     number: u64,
     started_us: u64,
-    /// From then on no earlier process of this store ran (L2). Not after `started_us`.
+    /// The time since which no earlier process of this store has run (L2). Not after `started_us`.
     alone_since_us: u64,
     /// The time of the last tick that has ended, or of the start.
     ticked_us: u64,

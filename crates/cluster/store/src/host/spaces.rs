@@ -1,7 +1,8 @@
-//! Removes data that nothing refers to: what a flush, a replaced snapshot or an unfinished one has left.
+//! Allocates spaces, and garbage collects abandoned ones. A space is the key prefix under which the engine keeps a
+//! shard's data; a FLUSH or a snapshot switches the shard to a new one.
 //!
-//! It is removed in slices, and only once the batch that dropped the last reference is durable. Removal is not ordered
-//! with batches, so it could otherwise survive a crash that undoes the batch.
+//! Abandoned data is deleted in slices, and only once the batch that dropped the last reference is durable. Deletion is
+//! not ordered with batches, so it could otherwise survive a crash that undoes that batch.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,7 +19,8 @@ const SLICE: usize = 4096;
 /// Ranges that share a tick's slice. Most are small or empty, but the engine finishes them only between two merges, and each of
 /// a test suite's FLUSHALLs leaves four for each shard.
 const RANGES: usize = 512;
-/// A flush is much quicker than removing what it leaves. So its shard then pauses a tick for so many ranges that wait.
+/// Backpressure: a FLUSH is much faster than deleting its data, so its shard then pauses one tick per this many waiting
+/// ranges.
 const RANGES_PER_PAUSE: usize = 4 * RANGES;
 /// Well below the timeout of a request.
 const PAUSE_TICKS_MAX: usize = 10;
@@ -42,11 +44,11 @@ pub(crate) struct SpaceList {
     fresh: FreshSpaces,
     ranges: VecDeque<(Vec<u8>, Vec<u8>)>,
     pub(super) scattered: Scattered,
-    /// Shards that apply no commands for so many ticks.
+    /// Paused shards, with the remaining ticks in which they apply no commands.
     paused: BTreeMap<ShardId, usize>,
 }
 
-/// Garbage that lies between rows of other shards, and has to be searched for.
+/// Garbage that is interleaved with rows of other shards, and must be found by scanning.
 #[derive(Debug, Default)]
 pub(super) struct Scattered {
     left: VecDeque<Garbage>,
@@ -54,7 +56,7 @@ pub(super) struct Scattered {
 }
 
 impl Scattered {
-    /// The next removals, if they are known.
+    /// The next batch of deletions, if the scan has produced one.
     pub(super) fn next(&mut self, searcher: &mut impl Searcher) -> Result<Option<WriteBatch>, EngineError> {
         while let Some(first) = self.left.front().cloned()
             && let Some((batch, rest)) = self
@@ -102,7 +104,7 @@ impl SpaceList {
         }
     }
 
-    /// A shard has applied a flush. It pauses if earlier ones have left much.
+    /// Pauses a shard that has applied a FLUSH, if much garbage is still waiting.
     #[cold]
     pub(crate) fn flushed(&mut self, shard: ShardId) {
         let ticks = (self.ranges.len() / RANGES_PER_PAUSE).min(PAUSE_TICKS_MAX);

@@ -1,4 +1,5 @@
-//! What is collected for the end of a turn.
+//! The work that is collected during one event-loop iteration (a "turn") and done at its end: replicas to process, and
+//! log records to write.
 
 use quorate_member::{LogToken, Rounds};
 use quorate_storage::log::LogOp;
@@ -9,7 +10,7 @@ pub(crate) struct Turn {
     log_ops: Vec<LogOp>,
     /// The newest write of the log.
     last_token: LogToken,
-    /// Places of the replicas that have work for the next turn.
+    /// The indexes of the replicas that have work for the next turn.
     dirty: Vec<usize>,
 }
 
@@ -56,13 +57,13 @@ impl Turn {
         token <= self.last_token || !self.log_ops.is_empty()
     }
 
-    /// Lists the replica at this place.
+    /// Schedules the replica with this index.
     #[inline]
     pub(crate) fn list(&mut self, at: usize) {
         self.dirty.push(at);
     }
 
-    /// Replaces the list, because the places of replicas have changed.
+    /// Replaces the list, because the replicas' indexes have changed.
     pub(crate) fn list_anew(&mut self, places: impl Iterator<Item = usize>) {
         self.dirty = places.collect();
     }
@@ -72,7 +73,7 @@ impl Turn {
         std::mem::take(&mut self.dirty)
     }
 
-    /// Keeps the allocation of a list that was worked off.
+    /// Takes back a processed list, to reuse its allocation.
     #[inline]
     pub(crate) fn reuse_list(&mut self, mut list: Vec<usize>) {
         if self.dirty.is_empty() {

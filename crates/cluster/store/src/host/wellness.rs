@@ -1,4 +1,5 @@
-//! Checks this store's health and tells its peers (rules H).
+//! Detects a full disk, a slow log and a stalled engine, and reports this store's health to its peers (rules H).
+//! `health` defines the states.
 
 use quorate_proto::PeerMessage;
 use quorate_storage::StoreId;
@@ -17,7 +18,7 @@ const MARGIN_PART: u64 = 8;
 const STALLED_US: u64 = 30_000_000;
 
 impl Host {
-    /// Takes the free space of the disk.
+    /// Updates the "full" state from the free space that the driver has measured.
     pub(crate) fn disk_space(&mut self, available_bytes: u64) {
         let mark = self.options.low_space_bytes;
         let enough = if self.health.own.is_full {

@@ -1,6 +1,8 @@
-//! How much may still be read on the store's own thread in this turn.
+//! Limits the rows that reads may touch on the reactor thread, per read and per event-loop iteration (a "turn"). A read
+//! that needs more becomes a background job.
 
-/// A read may use this part of its usual budget even when that of the turn is spent. So little costs less than a job.
+/// Even when the turn's budget is spent, a read may use 1/64 of its usual one, because that costs less than starting a
+/// job.
 const LEAST_PART: u64 = 64;
 
 #[derive(Debug)]

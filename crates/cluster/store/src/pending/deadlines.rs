@@ -1,19 +1,19 @@
-//! When a request is late.
+//! Extends request deadlines while a large write is in progress.
 //!
-//! A large command has more time than a small one, but small ones wait behind it: a shard commits in order, and the log
-//! writes one large batch at a time. So while a large write may be under way here, every request may wait as long.
-//! The same holds for an entry that takes long to apply.
+//! A large command gets a longer timeout, but small ones queue up after it: a shard commits in order, and the log
+//! writes one large batch at a time. So while a large write may be in progress here, every request may wait as long. An
+//! entry that is slow to apply has the same effect.
 
 use quorate_storage::log::{LogBatch, LogOp};
 
-/// The time of the largest command at default settings. No request is later by more.
+/// The timeout of the largest command at default settings. No deadline is extended by more.
 const DELAY_US_MAX: u64 = 25_000_000;
 const MIB_MAX: u64 = 64;
 
 /// Shorter jobs fit into the default timeout, and move no deadline.
 pub(crate) const LONG_JOB_US: u64 = 2_000_000;
 
-/// Judges the deadlines of requests.
+/// Decides whether a deadline has passed, allowing for large writes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Deadlines {
     /// Until then, large writes may hold up others.
@@ -21,7 +21,8 @@ pub(crate) struct Deadlines {
 }
 
 impl Deadlines {
-    /// The log got a batch of its own for a large append. Followers get it too, so the stores that forward know of it.
+    /// Extends deadlines for a large append to the log. Followers append it too, so the stores that forward requests do
+    /// the same.
     pub(crate) fn large_write(&mut self, batch: &LogBatch, now_us: u64) {
         let appended = batch.ops.iter().flat_map(|op| match op {
             LogOp::Append { entries, .. } => &entries[..],
@@ -32,7 +33,8 @@ impl Deadlines {
         self.held_up_until_us = (self.held_up_until_us.max(now_us) + takes_us).min(now_us + DELAY_US_MAX);
     }
 
-    /// A job has been applying entries for so long. If it ended now, that of the shard's leader might take as long again.
+    /// Extends deadlines for an apply job that has run for `taken_us`. The leader's job for the same entries might take
+    /// as long again.
     pub(crate) fn applying(&mut self, taken_us: u64, now_us: u64) {
         if taken_us > LONG_JOB_US {
             self.hold_up_until(now_us + taken_us.min(DELAY_US_MAX));
@@ -43,12 +45,12 @@ impl Deadlines {
         self.held_up_until_us
     }
 
-    /// The log of another worker got a large write.
+    /// Extends deadlines until `until_us`, for example because another worker has a large write.
     pub(crate) fn hold_up_until(&mut self, until_us: u64) {
         self.held_up_until_us = self.held_up_until_us.max(until_us);
     }
 
-    /// Whether a large write may still be under way. An election waits for it too: votes go to the log behind it.
+    /// Whether a large write may still be in progress. It delays elections too, because votes are logged after it.
     pub(crate) fn is_held_up(&self, now_us: u64) -> bool {
         now_us < self.held_up_until_us
     }

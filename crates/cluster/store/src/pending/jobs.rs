@@ -1,6 +1,7 @@
-//! Work that the driver does beside the store, because it is long or waits for the disk (rules J).
+//! Background jobs: work that the driver runs on other threads, because it is long or waits for the disk (rules J).
 //!
-//! A job owns all that it needs, mostly a view of the engine. Jobs end in any order, and after a crash never.
+//! A job owns all that it needs, usually a snapshot of the engine. Jobs finish in any order, and are lost in a crash.
+//! The result becomes visible only when the driver passes it back to the store, which keeps the store deterministic.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,7 +12,7 @@ use quorate_storage::ShardId;
 
 use super::waiters::ReadPlace;
 
-/// Jobs of one kind never wait for those of another.
+/// The class of a job, which selects its threads. Jobs of one kind never wait for those of another.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum JobKind {
     /// Reads a bounded number of rows, and spends its time waiting for the disk.
@@ -22,12 +23,13 @@ pub enum JobKind {
     Long,
     /// Applies entries. Their shard waits for it.
     Apply,
-    /// No client waits for it.
+    /// Maintenance work for which no client waits.
     Background,
 }
 
 impl JobKind {
-    /// The kind for a read that this view of the reactor has postponed.
+    /// The kind of job for a read that could not finish on the reactor: it either exceeded the view's budget or needs
+    /// the disk.
     pub(crate) fn after(view: &Budgeted<'_>) -> Self {
         if view.is_spent() {
             Self::Medium
@@ -37,10 +39,10 @@ impl JobKind {
     }
 }
 
-/// What the store looks at when a job has ended.
+/// The component to resume when a job has ended.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Wake {
-    /// Its owner asks at each tick.
+    /// The owner polls for the result at each tick.
     Nobody,
     Read(ReadPlace, JobKind),
     /// Chunks can be sent to this replica.
@@ -59,13 +61,13 @@ pub struct Job {
     work: Box<dyn FnOnce() -> Option<Delivery> + Send>,
 }
 
-/// What a [`Job`] has done. The driver passes it to [`Store::job_ended`](crate::Store::job_ended).
+/// The result of a [`Job`]. The driver passes it to [`Store::job_ended`](crate::Store::job_ended).
 pub struct JobDone {
     wake: Wake,
     delivery: Option<Delivery>,
 }
 
-/// The result of a job, once that has ended. If this is dropped before the job begins, the job does nothing.
+/// A handle to a job's result. Dropping it before the job starts cancels the job.
 pub(crate) struct Awaited<T>(Arc<Mutex<Option<T>>>);
 
 impl Job {
@@ -89,7 +91,7 @@ impl Job {
         (Self { kind, wake, work }, awaited)
     }
 
-    /// Which threads are to run it.
+    /// The job's kind, which selects the threads that run it.
     #[must_use]
     pub fn kind(&self) -> JobKind {
         self.kind

@@ -1,4 +1,4 @@
-//! Requests under way, as all parts pass them around.
+//! Types for requests and background work in flight, which all components of the store pass around.
 //!
 //! | file | what it has |
 //! | --- | --- |
@@ -6,9 +6,9 @@
 //! | `waiters` | a write or a read at a leader, and who waits for it |
 //! | `waiting` | when a waiting request times out, and what it is told if it cannot go on |
 //! | `deadlines` | how large writes extend the deadlines of other requests |
-//! | `allowance` | how much a turn may read |
+//! | `read_budget` | how many rows one event-loop iteration may read |
 //! | `jobs` | work that another thread does, and its result |
-//! | `search` | what the store reads for itself |
+//! | `search` | the store's internal scans, which become jobs if they are slow |
 
 pub(crate) mod allowance;
 pub(crate) mod deadlines;

@@ -1,4 +1,5 @@
-//! A request of this node's client on its way. The numbered rules are those of `requests/ordering_queues.rs`.
+//! A local client's request while it is routed to a leader and retried. The numbered rules are those of
+//! `requests/ordering_queues.rs`.
 
 use quorate_proto::{ForwardBody, UnknownReason};
 use quorate_storage::ShardId;
@@ -12,14 +13,14 @@ pub(crate) struct OrderingQueueKey {
     pub(crate) target: Target,
 }
 
-/// How much room a read's client has for the answer (rule 6).
+/// The size limit for a read's answer (rule 6).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Room {
     Any,
     Bytes(u32),
-    /// None until the driver says so.
+    /// The read is deferred until the driver resumes it.
     Deferred,
-    /// So many bytes, after it was deferred.
+    /// The limit in bytes with which a deferred read was resumed.
     Resumed(u32),
 }
 
@@ -43,7 +44,7 @@ pub(crate) struct Routed {
     /// because it was meant for all of the shard.
     pub(crate) version: Option<u64>,
     pub(crate) deadline_us: u64,
-    /// When it came.
+    /// When the request arrived.
     pub(crate) since_us: u64,
     /// Set if the outcome of an attempt at this write is unknown, with the reason. The write may have run.
     pub(crate) unsure: Option<UnknownReason>,
@@ -121,6 +122,6 @@ pub(crate) struct Ticket {
     pub(crate) ordering_queue: OrderingQueueKey,
     pub(crate) order: u64,
     pub(crate) write: bool,
-    /// Whether it is a question (rule 2).
+    /// Whether the request only asks if an earlier attempt was applied (rule 2).
     pub(crate) settles: bool,
 }

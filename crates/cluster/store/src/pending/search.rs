@@ -1,22 +1,23 @@
-//! What the store reads for itself: on its own thread if that is quick, and otherwise in a job (J4).
+//! The store's internal reads, such as the search for expired sessions. They run on the reactor thread if they are
+//! quick, and otherwise in a background job (J4).
 
 use quorate_model_common::Budgeted;
 use quorate_storage::engine::EngineError;
 
 use super::jobs::{Awaited, JobKind, Wake};
 
-/// What a search reads.
+/// The budgeted view of the engine that a search reads.
 pub(crate) type Rows<'a> = Budgeted<'a>;
 
-/// The way to the engine for all that no request drives.
+/// Access to the engine for work that no client's request drives.
 pub(crate) trait Searcher {
-    /// Reads within the turn's budget; `None` if that was postponed.
+    /// Runs `work` on this thread. Returns `None` if it exceeds the turn's budget or needs the disk.
     fn try_here<T>(
         &mut self,
         work: impl FnOnce(&Rows<'_>) -> Result<T, EngineError>,
     ) -> Result<Option<T>, EngineError>;
 
-    /// Has a job read what the engine holds now.
+    /// Runs `work` in a job, on a snapshot of the engine.
     fn begin_search<T: Send + 'static>(
         &mut self,
         kind: JobKind,
@@ -25,7 +26,7 @@ pub(crate) trait Searcher {
     ) -> Search<T>;
 }
 
-/// A search that may be under way. Its result is older than the engine, and whoever takes it must allow for that.
+/// A search that may be running in a job. Its result comes from a snapshot, so the caller must allow for later writes.
 #[derive(Debug)]
 pub(crate) struct Search<T>(Option<Awaited<Result<T, EngineError>>>);
 
@@ -54,7 +55,7 @@ impl<T: Send + 'static> Search<T> {
             .transpose()
     }
 
-    /// Does `work`, unless that of an earlier call is under way. It is called at each tick until it has a result.
+    /// Runs `work`, or polls the job that an earlier call started. Call it at each tick until it returns a result.
     pub(crate) fn run(
         &mut self,
         searcher: &mut impl Searcher,

@@ -1,4 +1,4 @@
-//! Requests that wait for an outcome.
+//! Reads and writes that a replica has taken, and the receivers of their outcomes.
 
 use bytes::Bytes;
 use quorate_proto::{Op, Query, SessionWrite, SetsWriter};
@@ -29,22 +29,23 @@ impl Waiter {
     }
 }
 
-/// The SETs of the entry that was taken last. While it has any, an empty payload keeps its place.
+/// The SET batch that is being filled. While it is not empty, an empty payload reserves its position among the turn's
+/// writes.
 #[derive(Default)]
 pub(crate) struct SetBatch {
     pub(crate) tickets: Vec<Ticket>,
     pub(crate) sets: SetsWriter,
-    /// When the first one came, and how long each may take.
+    /// When the first SET arrived.
     pub(crate) times: Times,
     pub(crate) timeout_ms: u32,
 }
 
-/// The SETs of an entry that is complete.
+/// A SET batch that has been encoded as a log entry.
 #[derive(Clone, Debug)]
 pub(crate) struct SealedSetBatch {
     /// In the order of the SETs.
     pub(crate) tickets: Vec<Ticket>,
-    /// The entry's data, from which they can be tried again.
+    /// The entry's data, from which the SETs can be retried.
     pub(crate) entry: Bytes,
     pub(crate) deadline_us: u64,
 }
@@ -55,14 +56,14 @@ pub(crate) struct PendingWrite {
     /// `None` if the write was answered before its entry was applied.
     pub(crate) waiter: Option<Waiter>,
     pub(crate) deadline_us: u64,
-    /// When it was proposed.
+    /// When the write was proposed.
     pub(crate) since_us: u64,
-    /// The data of its entry, once the log here has an entry of another leader in its place. If that one is committed,
+    /// The entry's data, kept once another leader's entry has replaced it in the local log. If that entry is committed,
     /// the write certainly did not run, and is proposed again.
     pub(crate) replaced: Option<Bytes>,
 }
 
-/// A write that the core does not have yet.
+/// A write that is not proposed yet.
 #[derive(Debug)]
 pub(crate) struct NewWrite {
     pub(crate) waiter: Waiter,
@@ -75,25 +76,25 @@ pub(crate) struct NewWrite {
 #[derive(Clone, Debug)]
 pub(crate) struct PendingRead {
     pub(crate) waiter: Waiter,
-    /// When it came to the leader.
+    /// When the read arrived at the leader.
     pub(crate) since_us: u64,
     pub(crate) deadline_us: u64,
     pub(crate) query: Query,
-    /// How long its answer may be.
+    /// The size limit for the answer.
     pub(crate) bytes_max: Option<u32>,
-    /// Whether earlier requests of its connection were under way when it came.
+    /// Whether earlier requests of the read's connection were in flight when it arrived.
     pub(crate) in_order: bool,
-    /// It judges deadlines by no later time than this.
+    /// The latest wall-clock time by which the read checks expiry.
     pub(crate) wall_ms_max: u64,
-    /// Whether it had to wait for a write after it was first served, mostly for the removal of an expired key (T2).
+    /// Whether the read had to wait for a write after it was first served, usually the removal of an expired key (T2).
     pub(crate) has_awaited_write: bool,
     /// The client's request, which is tried elsewhere if this replica no longer leads.
     pub(crate) request: Option<Box<Routed>>,
 }
 
 impl PendingRead {
-    /// Fixes the time by which the read judges expiry, in case it is served again (T4). Otherwise it would never end on a
-    /// hash in which another field expires during each wait.
+    /// Fixes the time by which the read checks expiry, in case it is served again (T4). Otherwise it would never finish
+    /// on a hash in which another field expires during each wait.
     pub(crate) fn keep_time(&mut self, wall_ms: u64) {
         self.wall_ms_max = self.wall_ms_max.min(wall_ms);
     }
@@ -110,34 +111,34 @@ impl PendingRead {
 /// A read for a replica on this node that need not lead.
 #[derive(Clone, Debug)]
 pub(crate) struct FollowerRead {
-    /// The worker of its client.
+    /// The worker that has the client's connection.
     pub(crate) worker: usize,
-    /// Its id among that worker's forwards.
+    /// The read's id among that worker's forwarded requests.
     pub(crate) id: u64,
     pub(crate) ordering_queue: OrderingQueueKey,
     pub(crate) deadline_us: u64,
     pub(crate) shard: ShardId,
     pub(crate) query: Query,
-    /// How long its answer may be.
+    /// The size limit for the answer.
     pub(crate) bytes_max: Option<u32>,
     pub(crate) may_be_stale: bool,
 }
 
-/// Reads that may be of one ordering queue, and are answered in order although jobs do them (J2).
+/// A group of reads that may come from one ordering queue, and so are answered in order even if jobs serve them (J2).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Line {
-    /// Those of a client of this worker, at a leader.
+    /// Reads of a client of this worker, at a leader.
     OrderingQueue(OrderingQueueKey),
-    /// Those of a client of some worker, at a follower.
+    /// Reads of a client of the given worker, at a follower.
     Following(usize, OrderingQueueKey),
-    /// Those that a store has forwarded for a slot, or for a shard.
+    /// Reads that a store has forwarded for one slot or, in the next variant, for a whole shard.
     Slot(StoreId, u16),
     Shard(StoreId, ShardId),
-    /// Those that need no order.
+    /// Reads that need no order.
     None,
 }
 
-/// A line, and a number that rises with each read.
+/// A read's position in the read queue: its group, and a number that rises with each read.
 pub(crate) type ReadPlace = (Line, u64);
 
 impl NewWrite {
@@ -157,8 +158,8 @@ pub(crate) struct QueuedWrite {
     pub(crate) op: Op,
     pub(crate) session: Option<SessionWrite>,
     pub(crate) write: NewWrite,
-    /// When it came to the leader.
+    /// When the write arrived at the leader.
     pub(crate) since_us: u64,
-    /// The shard's version when it came.
+    /// The shard's version when the write arrived.
     pub(crate) version: u64,
 }

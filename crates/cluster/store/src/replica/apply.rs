@@ -1,4 +1,9 @@
-//! Lets applied entries take effect in a replica: its state, its records, and the outcomes of its writes.
+//! Makes executed entries take effect in a replica.
+//!
+//! `execute` runs consecutive entries (a "run") without changing the replica. Here the replica adopts the result: it
+//! advances its applied index, adds the rows to the engine's next write batch, and decides the outcome of the writes
+//! that clients wait for. The applied index is written in the same atomic batch as the data, so no entry is applied
+//! twice after a crash. Membership changes are applied here directly.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -22,12 +27,12 @@ use crate::model::{self, Applying, Note, Outbox};
 use crate::pending::waiters::Waiter;
 use crate::replica::steps;
 
-/// An answer up to this size is never dropped: its client has set so much aside.
+/// An answer up to this size is never dropped, because its connection has reserved that much memory.
 const SHORT_ANSWER_BYTES: usize = 64 << 10;
 
 /// A write whose outcome is known. It is answered once the batch is written.
 pub(crate) struct DecidedWrite {
-    /// The place of its replica.
+    /// The index of the write's replica in `Shards`.
     pub(crate) at: usize,
     pub(crate) waiter: Waiter,
     pub(crate) deadline_us: u64,
@@ -38,9 +43,9 @@ pub(crate) struct DecidedWrite {
 
 /// Why a write did not run, and its operation.
 pub(crate) enum Retry {
-    /// Its address belongs to another shard by now.
+    /// A split has moved the write's address to another shard.
     Moved(Address, Op),
-    /// An entry of another leader took its place in the log.
+    /// Another leader's entry was committed at the write's index.
     Superseded(Op),
 }
 
@@ -52,21 +57,21 @@ pub(crate) fn version_of(entry: &Entry) -> u16 {
     }
 }
 
-/// The next batch of the engine, and what follows once it is written.
+/// The engine's next write batch, and the work to do once it is written.
 pub(crate) struct Batch {
     pub(crate) rows: WriteBatch,
-    /// The newest version that one of its entries needs.
+    /// The highest cluster version that an entry in the batch requires.
     pub(crate) version: u16,
-    /// The old spaces of flushed data.
+    /// The key prefixes that FLUSH commands have abandoned, to be garbage collected.
     pub(crate) dropped: Vec<Spaces>,
     pub(crate) outbox: Outbox,
     pub(crate) decided: Vec<Decide>,
     pub(crate) ended: Vec<DecidedWrite>,
-    /// The places of the replicas whose members have changed.
+    /// The indexes of the replicas whose membership has changed.
     pub(crate) new_members: Vec<usize>,
     /// Bytes that long answers may still take in this turn.
     room_bytes: u64,
-    /// An empty list, which one run hands to the next.
+    /// An empty vector, kept so that runs can reuse its allocation.
     results: Vec<CommandResult>,
 }
 
@@ -86,7 +91,7 @@ impl Batch {
         }
     }
 
-    /// Adds the rows of a run that its replica has adopted.
+    /// Adds the rows of a run after its replica has adopted it.
     #[inline]
     pub(crate) fn add(&mut self, mut rows: WriteBatch, executed: Executed) {
         // The shorter list is copied. The two have no key in common, so their order does not matter.
@@ -102,8 +107,9 @@ impl Batch {
         self.rows.changes.push((key, Some(value)));
     }
 
-    /// Counts the answer that was decided last, or drops it. The driver can send answers or close their connections only
-    /// after the turn, and short entries can have any amount of them. A write under a session is asked for again.
+    /// Charges the answers from `since` on to the turn's memory budget, and drops those that exceed it. Short entries
+    /// can produce any amount of answers, and the driver can send them only after the turn. A write with a session asks
+    /// for its answer again.
     #[cold]
     fn limit_last_answer(&mut self, since: usize) {
         for write in &mut self.ended[since..] {
@@ -117,9 +123,8 @@ impl Batch {
     }
 }
 
-/// Runs of entries.
 impl Replica {
-    /// What cannot be undone goes one entry at a time, and to its end.
+    /// The work limits for a run. A model that cannot roll back runs one entry at a time, and always to its end.
     #[inline]
     pub(crate) fn limits(&self, entry_rows: u64, run_rows: u64) -> Limits {
         let (entry_rows, run_rows) = if self.model.can_be_undone() {
@@ -130,7 +135,7 @@ impl Replica {
         Limits { entry_rows, run_rows }
     }
 
-    /// A run on the reactor, and the entries that wait.
+    /// Starts a run on the reactor thread. Also returns the entries to apply.
     #[inline]
     pub(crate) fn begin_run<'a>(
         &'a mut self,
@@ -153,7 +158,8 @@ impl Replica {
         (run, &self.backlog.entries)
     }
 
-    /// Moves on to the state behind a run, whose rows the caller writes with the batch. Returns whether it has flushed the shard.
+    /// Advances the replica to the state after `run`, whose rows the caller writes with `batch`. Returns whether the
+    /// run flushed the shard.
     pub(crate) fn adopt(&mut self, run: &mut Executed, is_tracked: bool, batch: &mut Batch) -> bool {
         let mut bytes = 0;
         for entry in self
@@ -200,7 +206,8 @@ impl Replica {
         has_flushed
     }
 
-    /// Takes out of a result what somebody waits for. The rest may be long, and is freed with the run.
+    /// Moves the parts of a result that somebody waits for into the batch. The rest may be large, and is freed with the
+    /// run.
     #[inline]
     fn take_result(&mut self, result: &mut CommandResult, is_tracked: bool, batch: &mut Batch) {
         let outcome = std::mem::replace(&mut result.outcome, Outcome::Busy);
@@ -255,7 +262,7 @@ fn apply_change(replica: &mut Replica, index: Index, change: &ConfChange) -> Res
     Ok(answer)
 }
 
-/// A membership change that changes nothing.
+/// A no-op membership change, applied in place of an invalid one.
 fn void_change() -> ConfChange {
     ConfChange {
         changes: vec![ConfChangeSingle {
@@ -295,7 +302,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Records that entries of so many bytes were applied, up to this one.
+    /// Advances the applied index to `last`. `bytes` is the size of the entries applied.
     pub(super) fn mark_applied(&mut self, last: (Index, Term), bytes: u64) {
         (self.applied.index, self.applied.term) = last;
         let snapshot = self.raft.snapshot_mut();
@@ -303,12 +310,13 @@ impl Replica {
         self.applied_bytes(bytes);
     }
 
-    /// Whether a membership change at `index` was made for members that are lost.
+    /// Whether a membership change at `index` predates a forced recovery, and must therefore be ignored.
     fn is_void(&self, index: Index) -> bool {
         self.recovery.forced.is_some_and(|forced| index <= forced.through)
     }
 
-    /// Determines the outcome of the writes that were proposed at an entry's index (O1).
+    /// Decides the writes that were proposed at an applied entry's index. The write of the entry's term gets `outcome`;
+    /// writes of other terms were overwritten and did not run (O1).
     #[inline(always)]
     pub(crate) fn decide_writes(
         &mut self,

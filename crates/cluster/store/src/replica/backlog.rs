@@ -1,4 +1,4 @@
-//! The committed entries that a replica has not applied yet, and the job that they wait for.
+//! The committed entries that a replica has not applied yet, and the background job that is applying them, if any.
 
 use std::collections::VecDeque;
 
@@ -12,39 +12,41 @@ use crate::error::StoreError;
 use crate::model::Summary;
 use crate::pending::jobs::Awaited;
 
-/// The core hands out a few megabytes at a time. Further entries wait in the log.
+/// A replica's queue of entries to apply. The Raft core hands out a few megabytes at a time; further entries wait in
+/// the log.
 #[derive(Default)]
 pub(crate) struct Backlog {
     pub(crate) entries: VecDeque<Entry>,
-    /// A2: while there is one, nothing else changes the shard's rows.
+    /// While a job applies entries, nothing else changes the shard's rows (A2).
     job: Option<Box<Running>>,
-    /// Whether the store has it in its line of shards that can go on.
+    /// Whether the shard is in the store's `ApplyQueue`.
     pub(crate) is_in_line: bool,
-    /// Whether so much waited at the last tick that the replica takes no more entries (A5).
+    /// Backpressure: so much was unapplied at the last tick that the replica ignores further appends (A5).
     pub(super) is_full: bool,
 }
 
-/// A job that applies the first entries.
+/// A job that is applying the entries at the front of the backlog.
 pub(crate) struct Running {
     pub(crate) result: Awaited<Result<Beside, StoreError>>,
-    /// Jobs that read ahead for it. Dropping them cancels those that have not begun.
+    /// Jobs that prefetch rows for this one. Dropping them cancels those that have not started.
     pub(crate) _fetches: Vec<Awaited<()>>,
     pub(crate) since_tick: u64,
-    /// Whether its work has no bound. Any other is slow only if the disk is.
+    /// Whether the job's work is unbounded. A bounded job is slow only if the disk is.
     pub(crate) is_long: bool,
 }
 
-/// What such a job has come to.
+/// The result of an apply job.
 pub(crate) enum Beside {
     Ran(Box<Ran>),
     Split(Box<Division>),
-    /// It was to wait for the disk, and has met a long entry.
+    /// A bounded job met an entry that exceeds its budget.
     TooLong,
-    /// The entry is for the controller's machine, and needs these rows.
+    /// The entry needs the controller's state machine, which only the reactor has. These are the rows that it will
+    /// read.
     NeedsMachine(Fetched),
 }
 
-/// A run, in a form that the reactor takes over without going through its rows.
+/// A job's run, prepared so that the reactor can adopt it without iterating over its rows.
 pub(crate) struct Ran {
     pub(crate) executed: Executed,
     pub(crate) rows: PreparedBatch,
@@ -62,7 +64,7 @@ impl Backlog {
         self.is_full
     }
 
-    /// Whether it has entries, and no job that is still at work.
+    /// Whether there are entries to apply and no job is still running.
     #[inline]
     pub(crate) fn can_go_on(&self) -> bool {
         !self.is_empty() && self.job.as_ref().is_none_or(|job| job.result.has_ended())
@@ -82,7 +84,7 @@ impl Backlog {
         }
     }
 
-    /// Drops the entries up to an index, and shows them to `observe`. Returns whether there were any.
+    /// Removes the entries up to `applied`, passing each to `observe`. Returns whether there were any.
     #[inline]
     pub(crate) fn drop_through(
         &mut self,
@@ -109,7 +111,7 @@ impl Backlog {
         self.job = Some(Box::new(job));
     }
 
-    /// The tick in which its job began.
+    /// The tick in which the current job started.
     pub(super) fn waits_since(&self) -> Option<u64> {
         self.job.as_ref().map(|job| job.since_tick)
     }
@@ -118,7 +120,7 @@ impl Backlog {
         self.job.as_ref().is_some_and(|job| job.is_long)
     }
 
-    /// The result of its job, if it had one. Only while it [can go on](Self::can_go_on).
+    /// Takes the job's result, if there was a job. Call it only if [`Self::can_go_on`] is true.
     #[inline]
     pub(crate) fn take_result(&mut self) -> Result<Option<Beside>, StoreError> {
         self.job.take().and_then(|job| job.result.take()).transpose()

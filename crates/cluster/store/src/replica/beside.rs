@@ -1,7 +1,9 @@
-//! Has a job apply entries that are long or need the disk (rules A).
+//! Applies entries in a background job when they are too large for the reactor thread, or need rows from the disk
+//! (rules A).
 //!
-//! The job runs them on a view of the engine and a copy of the shard's state. It waits for the disk itself, so it ends whatever
-//! the caches keep. Other jobs only speed it up: they try out the commands further on, so that those rows are read in parallel.
+//! The job executes them on a snapshot of the engine and a copy of the shard's state. It does its own blocking reads,
+//! so it makes progress whatever the caches evict. Prefetch jobs only speed it up: they dry-run the later commands, so
+//! that those rows are read in parallel.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -24,26 +26,26 @@ use crate::pending::jobs::{JobKind, Wake};
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::time::Times;
 
-/// A job begins no further entry after so many entries or rows. The reactor answers all of them in one turn.
+/// A job starts no further entry after this many entries or rows, because the reactor answers all of them in one turn.
 const ENTRIES_MAX: usize = 1024;
 const ROWS_MAX: u64 = 8192;
 
-/// Jobs that read ahead for one shard, and the bytes of entries that the reactor decodes for them.
+/// The most prefetch jobs per shard, and the most bytes of entries that the reactor decodes for them.
 const FETCHES_MAX: usize = 16;
 const FETCHED_BYTES_MAX: usize = 256 << 10;
 
-/// A follower takes no more entries while so many, or so many bytes, are committed and not applied.
+/// A follower ignores appends while more than this many entries, or bytes, are committed but not applied.
 const WAITING_MAX: u64 = 65_536;
 const WAITING_BYTES_MAX: usize = 128 << 20;
 
-/// Why entries are not applied on the reactor.
+/// Why entries need a job: their rows are not in memory (`Cold`), or they exceed the reactor's budget (`Long`).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cause {
     Cold,
     Long,
 }
 
-/// What a job knows of the replica.
+/// A job's copy of the replica's state.
 struct Origin {
     descriptor: Descriptor,
     applied: Applied,
@@ -92,7 +94,7 @@ impl Origin {
         })
     }
 
-    /// Runs each command as if it were the next, for the rows that this brings into memory.
+    /// Dry-runs each command as if it were the next, only to load its rows into the cache.
     fn fetch(&self, view: &dyn View, commands: Vec<Command>) {
         let mut model = Model::of(&self.descriptor, self.applied);
         let next = (self.applied.index.next(), self.applied.term);
@@ -146,7 +148,7 @@ impl Replica {
         let wake = Wake::Replica(self.descriptor.shard);
         let result = host.begin_job(kind, wake, move || own.apply(&*view, &entries));
         let mut shares = [const { Vec::new() }; FETCHES_MAX];
-        // That job begins with the first one itself.
+        // The apply job reads the first command's rows itself.
         for (number, trial) in trials.into_iter().skip(1).enumerate() {
             shares[number % FETCHES_MAX].push(trial);
         }
@@ -162,7 +164,7 @@ impl Replica {
         });
     }
 
-    /// Has a job make the lookups without which a run cannot take effect.
+    /// Starts a job for the lookups that must be done before a run can take effect.
     #[cold]
     pub(crate) fn look_up_beside(&mut self, host: &mut Host, mut ran: Box<Ran>, lookups: Lookups) {
         let (view, wake) = (host.engine.snapshot(), Wake::Replica(self.descriptor.shard));
@@ -178,7 +180,7 @@ impl Replica {
         });
     }
 
-    /// Gives requests time for a long job, and finds out whether too much waits (A5).
+    /// Extends the deadlines of requests that wait for a long job, and updates the backpressure flag (A5).
     pub(crate) fn backlog_tick(&mut self, host: &mut Host, times: Times) {
         if self.backlog.is_empty() {
             return;
@@ -189,8 +191,8 @@ impl Replica {
             if taken_us > LONG_JOB_US && self.backlog.has_long_job() {
                 self.prolong_committed(host, times);
             }
-            // A flush gives writes a new memtable. In the one that the job reads they would wait for its locks, which it
-            // keeps while it has no core.
+            // Flushing the engine gives writes a new memtable. In the one that the job reads they would wait for its
+            // locks, which it keeps even while its thread is descheduled.
             if host.ticks() == since + 2 {
                 host.durability.request();
             }

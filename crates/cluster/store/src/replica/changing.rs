@@ -1,4 +1,5 @@
-//! What a replica keeps about splits and changes of its members.
+//! A replica's in-memory state for splits and membership changes in progress. The logic that drives them is in
+//! `membership`.
 
 use quorate_raft::{Index, Term};
 use quorate_request::Address;
@@ -12,13 +13,13 @@ use crate::pending::waiters::{NewWrite, Waiter};
 pub(crate) struct Plan {
     pub(crate) term: Term,
     pub(crate) stage: Stage,
-    /// The request for it.
+    /// The request that asked for the split. Nobody waits for an automatic one.
     pub(crate) write: NewWrite,
 }
 
 impl Plan {
-    /// Whether a split by hand may replace it. That is so while an automatic one still measures the shard, which may
-    /// not even lead to a split.
+    /// Whether a manual split may replace this plan: only an automatic one that is still measuring the shard, and so
+    /// may not lead to a split at all.
     pub(crate) fn can_be_replaced(&self) -> bool {
         matches!(self.write.waiter, Waiter::None)
             && matches!(self.stage, Stage::Measuring | Stage::Slicing(_))
@@ -27,15 +28,15 @@ impl Plan {
 
 #[derive(Debug)]
 pub(crate) enum Stage {
-    /// The shard is to be measured, to find the border.
+    /// The shard must be scanned to find the split point.
     Measuring,
-    /// A job has the search, and says whether it has ended it.
+    /// A job is scanning the next part. It returns the search and whether that is complete.
     Slicing(Search<(SplitSearch, bool)>),
     /// Waiting for ids from the controller.
     AwaitingIds { border: Address },
 }
 
-/// Splits and changes of members that are under way.
+/// The state of a replica's splits and membership changes.
 #[derive(Default)]
 pub(crate) struct Changing {
     /// The term and index at which this leader has proposed a split (L3).
@@ -44,7 +45,7 @@ pub(crate) struct Changing {
     plan: Option<Plan>,
     /// Bytes applied since a leader last measured the shard for a split.
     written: u64,
-    /// Ticks for which a new shard's replica goes on campaigning, because this store led the shard that was split.
+    /// Remaining ticks in which the replica of a new shard keeps campaigning, because this store led the parent.
     campaign_ticks: u64,
     /// Ticks for which new voters could not be reached (M2).
     away_ticks: u64,
@@ -70,7 +71,7 @@ impl Changing {
         self.written
     }
 
-    /// The shard may still be too large.
+    /// Forces another size check, because the shard may still be too large.
     pub(crate) fn measure_again(&mut self) {
         self.written = u64::MAX;
     }
@@ -108,7 +109,7 @@ impl Changing {
         is_left
     }
 
-    /// Counts a tick in which new voters are away. Returns for how many they have been.
+    /// Counts a tick in which new voters are unreachable. Returns the number of such ticks so far.
     pub(crate) fn count_away(&mut self) -> u64 {
         self.away_ticks += 1;
         self.away_ticks
@@ -118,12 +119,12 @@ impl Changing {
         self.away_ticks = 0;
     }
 
-    /// Until when a removal waits. The first call decides that.
+    /// The deadline for waiting on a replica that is being removed. The first call sets it to `until_us`.
     pub(crate) fn removal_deadline_us(&mut self, until_us: u64) -> u64 {
         *self.removal_deadline_us.get_or_insert(until_us)
     }
 
-    /// This replica changes no members now.
+    /// Clears the timers, because this replica is not driving a membership change.
     pub(crate) fn rest(&mut self) {
         self.away_ticks = 0;
         self.removal_deadline_us = None;

@@ -1,4 +1,4 @@
-//! Sets up the consensus core of a replica.
+//! Creates and configures the Raft core of a replica.
 
 use quorate_member::{Log, Member};
 use quorate_raft::{Config, Entry, HardState, Index, SnapshotMeta, Term};
@@ -8,8 +8,8 @@ use crate::io::StoreOptions;
 use crate::pending::waiters::PendingRead;
 use crate::records::descriptor::{Applied, Descriptor, FIRST};
 
-/// A leader refuses writes while so many bytes wait to be applied. That bounds a shard that is stuck. It must not slow
-/// clients down, which the limits of their connections do, so it has room for several of the largest values.
+/// A leader refuses writes while this many bytes are proposed but not applied, which bounds the memory of a stuck
+/// shard. Ordinary backpressure comes from the connections' limits, so this allows several of the largest values.
 const UNAPPLIED_BYTES_MAX: u64 = 512 << 20;
 
 /// Creates the consensus core of a replica with this log.
@@ -27,7 +27,7 @@ pub(crate) fn new_core(
         .map_err(|source| StoreError::Start { shard, source })
 }
 
-/// A snapshot always has the state that is applied now.
+/// Describes the snapshot that a follower would get. Snapshots are made on demand, so that is always the applied state.
 pub(crate) fn snapshot_meta(descriptor: &Descriptor, applied: Applied) -> SnapshotMeta {
     SnapshotMeta {
         index: applied.index,
@@ -36,7 +36,6 @@ pub(crate) fn snapshot_meta(descriptor: &Descriptor, applied: Applied) -> Snapsh
     }
 }
 
-/// The settings of the consensus core.
 pub(crate) fn config(options: &StoreOptions, descriptor: &Descriptor, applied: Applied) -> Config {
     Config {
         id: descriptor.replica,
@@ -61,7 +60,7 @@ pub(crate) fn config(options: &StoreOptions, descriptor: &Descriptor, applied: A
     }
 }
 
-/// The first hard state of a new shard's replica. It may have voted before its data came.
+/// The initial hard state of a new shard's replica. Keeps a vote that it may have cast before its data arrived.
 pub(crate) fn first_state(before: HardState) -> HardState {
     HardState {
         term: before.term.max(FIRST.1),

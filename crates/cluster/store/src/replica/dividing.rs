@@ -1,4 +1,4 @@
-//! Makes the rows of a split. That takes the whole session table, so a job does it.
+//! Computes the rows that a split writes. This reads the whole session table, so it runs in a background job.
 
 use quorate_model_common::{Txn, sessions};
 use quorate_proto::{CommandError, OnDemand, SessionTotals};
@@ -7,7 +7,7 @@ use quorate_storage::engine::{EngineError, PreparedBatch, View};
 use crate::model;
 use crate::records::descriptor::Descriptor;
 
-/// What the entry of a split comes to.
+/// The result of executing a split entry: the two shards, or why the split is refused.
 pub(crate) struct Division {
     pub(crate) stamp_ms: u64,
     pub(crate) halves: Result<Halves, CommandError>,
@@ -19,11 +19,11 @@ pub(crate) struct Halves {
     /// The totals of the parent's sessions, and of the child's.
     pub(crate) kept: SessionTotals,
     pub(crate) given: SessionTotals,
-    /// All but the store's own records.
+    /// The rows to write, except for the store's own records such as descriptors.
     pub(crate) rows: PreparedBatch,
 }
 
-/// Takes from a shard what its child gets.
+/// Removes the child's span from the parent's descriptor.
 pub(super) fn narrow(parent: &mut Descriptor, child: &Descriptor) {
     if let Some(whole) = child.span.as_unsplittable() {
         parent.given_away = parent.given_away.with(whole);
@@ -34,7 +34,7 @@ pub(super) fn narrow(parent: &mut Descriptor, child: &Descriptor) {
     parent.epoch.version = child.epoch.version;
 }
 
-/// Gives a new shard the sessions of its slots, and what its model needs.
+/// Gives the child the sessions of its slots, and the rows that its model needs.
 pub(crate) fn halves(
     view: &dyn View,
     mut parent: Descriptor,

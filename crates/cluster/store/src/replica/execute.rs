@@ -1,7 +1,11 @@
-//! Runs the commands of committed entries, on the reactor or in a job.
+//! Executes the commands of committed entries, on the reactor thread or in a background job.
 //!
-//! The result depends only on the shard's state and the entries, so it is the same on every replica, except for `Space`s, which
-//! never leave the store. The replica is not changed here. So a run is undone by dropping it (A1).
+//! A [`Run`] executes consecutive entries of one shard into a transaction, and does not change the replica. So the
+//! reactor can try entries optimistically: if they exceed their budget or need the disk, it drops the run and hands
+//! them to a job (A1).
+//!
+//! The result depends only on the shard's state and the entries, so it is the same on every replica. The exception is
+//! `Space`s, the key prefixes under which this store keeps a shard's data, which never leave the store.
 
 use std::borrow::Cow;
 
@@ -18,19 +22,20 @@ use crate::host::spaces::FreshSpaces;
 use crate::model::{self, Applying, Model, Note, prepared};
 use crate::records::descriptor::{Applied, Descriptor};
 
-/// So many bytes of an entry count as a row. They may be a dozen arguments, each of which is decoded and perhaps written.
+/// This many bytes of an entry count as one row of work. They can hold a dozen arguments, each decoded and perhaps
+/// written.
 pub(crate) const ENTRY_BYTES_PER_ROW: usize = 64;
 
 /// How much work a run may do, in rows.
 #[derive(Clone, Copy)]
 pub(crate) struct Limits {
-    /// The run is postponed if an entry reads more, writes more, or is larger.
+    /// The run is abandoned if one entry reads or writes more rows than this, or is larger.
     pub(crate) entry_rows: u64,
-    /// It begins no further entry after so many.
+    /// The run starts no further entry after this many rows in total.
     pub(crate) run_rows: u64,
 }
 
-/// Consecutive entries of one shard that are being applied, and the shard's state behind them.
+/// Consecutive entries of one shard that are being executed, and the shard's state after them.
 pub(crate) struct Run<'a> {
     pub(super) state: Applying<'a>,
     pub(super) model: &'a mut Model,
@@ -44,33 +49,33 @@ pub(crate) struct Run<'a> {
     pub(super) results: Vec<CommandResult>,
 }
 
-/// What a run has done besides its rows.
+/// The results of a run, other than its rows.
 pub(crate) struct Executed {
     pub(super) applied: Applied,
     pub(super) sessions: SessionTotals,
     pub(super) space: Space,
-    /// The old spaces of flushed data.
+    /// The key prefixes that FLUSH commands have abandoned.
     pub(super) dropped: Vec<Spaces>,
     pub(super) results: Vec<CommandResult>,
     pub(crate) notes: Vec<Note>,
 }
 
-/// How a command has ended.
+/// The result of one command.
 pub(crate) struct CommandResult {
     pub(super) entry: (Index, Term),
     pub(super) outcome: Outcome,
-    /// Set if it did not run, because its address belongs to another shard by now.
+    /// Set if the command did not run, because a split has moved its address to another shard.
     pub(super) moved: Option<Box<(Address, Op)>>,
-    /// The keys that it has changed, if the run is tracked. `None` stands for all.
+    /// The keys that the command changed, if the run is tracked. `None` means all keys.
     pub(super) changed: Option<Vec<Bytes>>,
 }
 
 /// How a run has ended.
 pub(crate) enum Attempt {
     Done(Executed, WriteBatch),
-    /// An entry has passed the budget.
+    /// An entry exceeded the budget.
     TooLong,
-    /// An entry needs what this thread does not have: rows from the disk, or the controller's machine.
+    /// An entry needs something that this thread lacks: rows from the disk, or the controller's state machine.
     Lacking,
 }
 
@@ -97,7 +102,8 @@ impl Limits {
 }
 
 impl Run<'_> {
-    /// Runs the first entry, and further ones within the limits. `view` is that of the transaction. Adds the work to `rows`.
+    /// Executes the first entry, and further ones within `limits`. `view` must be the transaction's view. Adds the work
+    /// done to `rows`.
     #[inline]
     pub(crate) fn attempt<'e>(
         mut self,
@@ -150,8 +156,8 @@ impl Run<'_> {
             let ended = self.entry(entry, data);
             *rows += 1 + (limits.entry_rows - view.left()) + self.state.txn.work();
             ended?;
-            // Handing the rows to the engine would take as long again. And a command that has swallowed a postponement may
-            // have done something else than on other replicas.
+            // Writing that many rows to the engine would take as long again. And a command that ignored a would-block
+            // error may have behaved differently than on other replicas.
             if self.state.txn.is_spent() || view.has_postponed() {
                 return Err(EngineError::would_block().into());
             }
@@ -159,7 +165,7 @@ impl Run<'_> {
                 break;
             }
         }
-        // This reads about as much as the entries have written.
+        // Settling reads about as many rows as the entries have written.
         let allowed = limits.entry_rows.saturating_add(2 * *rows);
         view.allow(allowed);
         self.state.txn.allow(u64::MAX);
@@ -224,7 +230,7 @@ impl Run<'_> {
         let outcome = self.once(&command)?;
         let changed = match journal {
             Some(begun) if matches!(command.op, Op::Convert { .. }) => {
-                // Its key holds what it held before.
+                // A conversion changes the key's encoding, not its value.
                 self.state.txn.end_journal(begun);
                 Some(Vec::new())
             }
@@ -243,7 +249,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// A write under a session runs only if it has not run before (S4).
+    /// Executes a command at most once: a write that its session has already recorded gets the recorded outcome (S4).
     fn once(&mut self, command: &Command) -> Result<Outcome, EngineError> {
         let Some(write) = command.session.filter(|_| !model::is_never_recorded(&command.op)) else {
             return self.op(command).map(Outcome::Done);
@@ -261,7 +267,7 @@ impl Run<'_> {
         }
     }
 
-    /// Applies what concerns the spaces and the sessions of a shard, and leaves the rest to its model.
+    /// Executes the operations on key prefixes, prepared batches and sessions, and passes all others to the model.
     fn op(&mut self, command: &Command) -> Result<Answer, EngineError> {
         let txn = &mut self.state.txn;
         match &command.op {
@@ -299,7 +305,7 @@ impl Run<'_> {
             .apply(&mut self.state, &self.descriptor, self.applied.stamp_ms, command)
     }
 
-    /// Switches the data to an empty space.
+    /// Empties the shard in constant time, by switching to an unused key prefix.
     #[inline(never)]
     fn flush(&mut self) {
         self.dropped.push(self.descriptor.spaces());

@@ -1,4 +1,5 @@
-//! Rows that a job reads for an entry which only the reactor can apply. The engine's caches might not keep them (J5).
+//! Rows that a job reads ahead for an entry that only the reactor can apply. They are handed over directly, because the
+//! engine's caches might evict them first (J5).
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -6,10 +7,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_storage::engine::{EngineError, Pairs, View};
 
-/// The results of lookups.
+/// The value found for each key that was looked up.
 pub(crate) type Fetched = RefCell<BTreeMap<Vec<u8>, Option<Bytes>>>;
 
-/// A view that looks each row up once.
+/// A view that remembers point lookups in `rows`, and answers repeated ones from there.
 pub(crate) struct Fetching<'a> {
     pub(crate) view: &'a dyn View,
     pub(crate) rows: &'a Fetched,

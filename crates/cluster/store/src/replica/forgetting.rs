@@ -1,4 +1,7 @@
-//! Forgets old sessions (S3), on the leader, through the log and in bounded batches.
+//! Expires client sessions (S3).
+//!
+//! Sessions make retried writes run at most once, and are part of the replicated state. So the leader picks the ones to
+//! remove, by age or because the table is too large, and proposes their removal through the log in bounded batches.
 
 use quorate_model_common::sessions;
 use quorate_proto::Op;
@@ -12,12 +15,12 @@ use crate::time::{NothingDue, Times};
 /// Sessions, and roughly the answers, that one entry removes (S3).
 const EXPIRED_SESSIONS_MAX: usize = 1024;
 const EXPIRED_ANSWERS_MAX: usize = 2 * HELD_MAX;
-/// Milliseconds after which old sessions are searched again in any case. A client chooses the opening time of its
-/// session, so a new one may be older than all others.
+/// The longest pause between searches for expired sessions. A client chooses its session's opening time, so a new
+/// session may be older than all others.
 const SEARCH_AFTER_MS: u64 = 10_000;
 
 impl Replica {
-    /// When the oldest session ends. If that is not known, the next tick looks it up.
+    /// When the oldest session expires. If that is unknown, returns `None` and makes the next tick look it up.
     pub(super) fn next_forgetting_ms(&mut self) -> Option<u64> {
         match self.forgetting.first_end {
             _ if self.sessions.sessions == 0 => Some(u64::MAX),
@@ -29,7 +32,7 @@ impl Replica {
         }
     }
 
-    /// S3: proposes to forget sessions that are too old, or the oldest ones if there are too many.
+    /// Proposes to remove the sessions that are too old, or the oldest ones if the table is too large (S3).
     pub(crate) fn expire_sessions(
         &mut self,
         host: &mut Host,

@@ -9,8 +9,8 @@ use quorate_storage::StoreId;
 
 /// Election timeouts within which a round must end for a replica to count as current.
 const QUICK_TIMEOUTS: u32 = 2;
-/// Election timeouts after which a round makes a current follower count as behind. The gap between the two limits keeps
-/// a follower under load from changing back and forth.
+/// Election timeouts after which an unfinished round marks a follower as behind. The gap between the two limits keeps a
+/// follower under load from flapping.
 const LATE_TIMEOUTS: u32 = 6;
 
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +54,7 @@ impl Follower {
         self.pace == Pace::Current
     }
 
-    /// Whether it counts as current, and its present round is not slow either.
+    /// Whether the follower counts as current, and its present round is not slow either.
     pub(super) fn keeps_up(&self, election_ticks: u32) -> bool {
         self.is_current() && self.round.is_within(QUICK_TIMEOUTS, election_ticks)
     }
@@ -86,7 +86,7 @@ enum CatchUp {
     /// what the follower has. A follower that waits for a snapshot gets nothing else.
     #[default]
     AwaitsAppend,
-    /// It has installed a snapshot. If the leader has more, that comes before a heartbeat which covers the snapshot.
+    /// A snapshot was installed. Any further entries of the leader arrive before a heartbeat that covers the snapshot.
     AfterSnapshot,
     /// `commit` is the newest commit index that a leader has sent.
     Applying {
@@ -96,7 +96,7 @@ enum CatchUp {
     Done,
 }
 
-/// What a replica knows of its own lag, and as a leader of that of its followers.
+/// A replica's own lag and, while it leads, that of its followers.
 #[derive(Default, Debug)]
 pub(crate) struct Lag {
     own: CatchUp,
@@ -105,15 +105,15 @@ pub(crate) struct Lag {
     followers: Vec<Follower>,
 }
 
-/// The replica itself.
+/// The replica's own lag.
 impl Lag {
-    /// Whether it has reached its leader's commit index since it was opened, and since its last snapshot.
+    /// Whether the replica has reached its leader's commit index since it was opened, and since its last snapshot.
     #[inline]
     pub(crate) fn has_caught_up(&self) -> bool {
         matches!(self.own, CatchUp::Done)
     }
 
-    /// For a leader that has applied an entry of its term, and for a replica that falls asleep (Z1).
+    /// Called for a leader that has applied an entry of its term, and for a replica that starts to hibernate (Z1).
     pub(super) fn set_caught_up(&mut self) {
         self.own = CatchUp::Done;
     }
@@ -122,7 +122,7 @@ impl Lag {
         self.own = CatchUp::AfterSnapshot;
     }
 
-    /// Notes the commit index in a leader's message. For a replica that has not caught up.
+    /// Records the commit index in a leader's message. Called only until the replica has caught up.
     pub(super) fn hear_leader(&mut self, body: &MessageBody, applied: Index) {
         let (commit, round) = match (body, self.own) {
             (MessageBody::Append { commit, .. }, CatchUp::Applying { round, .. }) => (*commit, round),
@@ -150,9 +150,9 @@ impl Lag {
     }
 }
 
-/// Its followers, while it leads.
+/// The followers' lag, as their leader sees it.
 impl Lag {
-    /// `others` are the other members, and `is_connected` tells that of their stores.
+    /// Advances each follower's round. `others` are the other members with their stores.
     pub(super) fn leader_tick<R>(
         &mut self,
         raft: &Member<R>,

@@ -1,10 +1,15 @@
-//! Leases (rules L). They decide when a leader may answer reads without a round, and when a replica must refuse its
-//! vote.
+//! Leader leases (rules L; Raft thesis §6.4.1).
 //!
-//! The core has a lease that counts ticks, which is not used, because it does not know when a round was sent. Instead
-//! every message of a leader carries its monotonic send time, and followers repeat the newest one that they got. The
-//! lease counts from the newest send time that a quorum has repeated (L1). Such a follower got the message later than
-//! that, and refuses votes for an election timeout from then on, so at least until the lease has ended (L2).
+//! A leader that knows that no other can have been elected may answer reads from its own state, without contacting a
+//! quorum. Followers make that possible by refusing to vote for an election timeout after each message from their
+//! leader (L2).
+//!
+//! Every append and heartbeat carries the leader's monotonic send time, and followers echo the newest one in their
+//! responses. The lease runs from the newest send time that a quorum has echoed (L1), and is shorter than the election
+//! timeout to allow for clock drift. Those followers received the message after it was sent, so their refusal outlasts
+//! the lease. Only clock rates matter; clocks of different nodes are never compared.
+//!
+//! The Raft core's own lease is not used: it counts ticks, and does not know when a heartbeat was sent.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +20,12 @@ use quorate_raft::{ReplicaId, Term};
 pub(crate) struct Lease {
     /// As leader: the term of `echoes`.
     term: Term,
-    /// As leader: the newest send time that each follower has repeated.
+    /// As leader: the newest send time that each follower has echoed.
     echoes: BTreeMap<ReplicaId, u64>,
-    /// As leader: the newest send time that a quorum has repeated.
+    /// As leader: the newest send time that a quorum has echoed.
     quorum_sent_us: Option<u64>,
-    /// The term in which a TimeoutNow was sent. There is no lease for the rest of it (L3).
+    /// The term in which a leadership transfer sent `TimeoutNow`. Its election ignores leases, so there is none for the
+    /// rest of the term (L3).
     off_in: Option<Term>,
     /// As follower: the last message of a leader.
     heard: Option<Heard>,
@@ -33,7 +39,7 @@ struct Heard {
 }
 
 impl Lease {
-    /// A follower got a message from the leader of `term`.
+    /// Records a message from the leader of `term`.
     pub(crate) fn hear(&mut self, term: Term, sent_us: u64, now_us: u64) {
         let sent_us = match self.heard {
             Some(heard) if heard.term == term => heard.sent_us.max(sent_us),
@@ -46,7 +52,7 @@ impl Lease {
         });
     }
 
-    /// The send time that a follower repeats in a response.
+    /// The send time to echo in a response; 0 if there is none for this term.
     pub(crate) fn echo(&self, term: Term) -> u64 {
         self.heard
             .filter(|heard| heard.term == term)
@@ -64,7 +70,7 @@ impl Lease {
         now_us < heard.max(alone_since_us).saturating_add(timeout_us)
     }
 
-    /// A leader got a response that repeats one of its send times.
+    /// Records the send time that a follower has echoed, and extends the lease if a quorum has.
     pub(crate) fn echoed(
         &mut self,
         term: Term,
@@ -86,7 +92,7 @@ impl Lease {
             return;
         }
         *newest = sent_us;
-        // The result is one of the repeated times. They are tried from the newest on.
+        // Find the newest of the echoed times that a quorum has reached.
         let mut times: Vec<u64> = self.echoes.values().copied().collect();
         times.sort_unstable_by(|a, b| b.cmp(a));
         let echoes = &self.echoes;
@@ -105,7 +111,7 @@ impl Lease {
         self.off_in = Some(term);
     }
 
-    /// Whether the leader of `term` may answer reads without a round now (L1, L3).
+    /// Whether the leader of `term` may answer reads without contacting a quorum (L1, L3).
     pub(crate) fn holds(&self, term: Term, lease_us: u64, now_us: u64) -> bool {
         self.term == term
             && self.off_in != Some(term)

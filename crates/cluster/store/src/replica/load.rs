@@ -14,7 +14,7 @@ pub(crate) struct ShardLoad {
     term: Term,
     /// Requests since the last heartbeat.
     served: u64,
-    /// Requests of this term before that.
+    /// Requests in this term before the last heartbeat.
     earlier: u64,
     /// Heartbeats in this term.
     beats: u32,
@@ -31,7 +31,7 @@ impl ShardLoad {
         self.earlier + self.served
     }
 
-    /// The shard falls asleep, so its load is known to be none.
+    /// Sets the load to a known zero, for a shard that starts to hibernate.
     pub(crate) fn rest(&mut self, term: Term) {
         *self = Self {
             term,

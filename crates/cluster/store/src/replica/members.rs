@@ -7,7 +7,7 @@ use quorate_storage::StoreId;
 use crate::replica::Replica;
 
 impl Replica {
-    /// Notes how far the leader is, until this replica has caught up.
+    /// Records the leader's commit index, until this replica has caught up.
     #[inline]
     pub(crate) fn note_leaders_commit(&mut self, term: Term, body: &MessageBody) {
         if !self.lag.has_caught_up() && term >= self.raft.term() {

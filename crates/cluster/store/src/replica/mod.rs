@@ -1,24 +1,33 @@
-//! One shard's replica: its consensus core, its applied state, and the requests that wait for either.
+//! A replica: this node's member of one shard's Raft group, together with the state machine that the group replicates.
+//!
+//! A write is taken (`writes`), proposed with the other writes of the same event-loop iteration (a "turn"), and
+//! appended to the log (`persist`). Once committed it waits in the `backlog`, is executed against the storage engine
+//! (`execute`), and takes effect and is answered (`apply`). A read skips the log: the leader confirms its leadership by
+//! a lease or a read index (`reads`).
+//!
+//! In these files "the core" is the Raft state machine of `quorate_raft`, "the model" gives commands their meaning, a
+//! "row" is a key-value pair in the engine, and a "job" runs on a thread pool. Codes such as (L1) name rules in
+//! docs/internals.
 //!
 //! | file | duty |
 //! | --- | --- |
 //! | `writes` | takes and proposes writes, until their outcome is known |
 //! | `set_batch` | gathers plain SETs into one entry |
 //! | `reads` | decides whether a read is served under the lease or needs a read index (rules R) |
-//! | `persist` | hands the core's work to the log, and tracks what log GC may remove |
-//! | `backlog` | committed entries that wait |
-//! | `execute`, `dividing` | make the rows of entries and of splits, on any thread |
-//! | `beside`, `fetched` | have jobs do that (rules A) |
-//! | `apply` | lets the result take effect |
+//! | `persist` | appends to the Raft log, and tracks what log compaction may remove |
+//! | `backlog` | committed entries that are not applied yet |
+//! | `execute`, `split` | compute the rows that entries and splits write, on any thread |
+//! | `apply_job`, `fetched` | execute entries in background jobs (rules A) |
+//! | `apply` | updates the replica with the result, and decides the outcome of writes |
 //! | `sequencing` | calls the model's sequencer, and ends the requests that cannot go on waiting |
 //! | `stage` | whether the replica takes part, and what it waits for if not |
-//! | `transitions` | the steps from one stage to the next, and splits |
+//! | `transitions` | state changes for creation, snapshots, repair and splits |
 //! | `steps` | the next step from the present members to the wanted ones (rules M) |
-//! | `lease` | when a leader may answer alone, when a vote must be refused (rules L) |
-//! | `forgetting` | forgets old sessions (S3) |
-//! | `lag` | whether it and its followers keep up with the log |
-//! | `rest` | whether it has anything to do, or may sleep (rules Z) |
-//! | `changing` | splits and changes of members that are under way |
+//! | `lease` | leader leases (rules L) |
+//! | `session_expiry` | removes old client sessions (S3) |
+//! | `lag` | whether the replica and its followers keep up with the log |
+//! | `idle` | whether the replica may hibernate (rules Z) |
+//! | `reconfiguration` | the state of splits and membership changes in progress |
 //! | `consensus` | sets up the consensus core |
 //! | `size`, `load`, `members` | what is reported about the shard |
 
@@ -76,51 +85,52 @@ use crate::time::NothingDue;
 /// Writes that are being proposed or applied.
 #[derive(Default)]
 struct Writes {
-    /// The commands of this turn, which the core does not have yet.
+    /// The encoded commands of this turn, not yet proposed. `new` has their waiters, in the same order.
     payloads: Vec<Bytes>,
     new: Vec<NewWrite>,
     set_batch: SetBatch,
     /// Proposed writes by index and term. An index alone is not enough: a replica that lost the end of its log and
     /// leads again may propose at an index at which an older write still waits.
     pending: BTreeMap<(Index, Term), PendingWrite>,
-    /// The highest stamp of a proposal (T1).
+    /// The highest timestamp of any proposal so far (T1).
     stamp_ms: u64,
 }
 
-/// What a leader knows about the end of sessions (S3).
+/// The leader's state for expiring sessions (S3).
 #[derive(Default)]
 struct Forgetting {
-    /// Whether it has proposed to forget some.
+    /// Whether an `ExpireSessions` entry is proposed and not yet applied.
     is_under_way: bool,
     none_due: Option<NothingDue>,
-    /// Finds, at an applied index, when the oldest session ends and which are to be forgotten.
+    /// The search for expired sessions. Yields the applied index, when the oldest session expires, and the sessions to
+    /// remove.
     search: Search<(Index, u64, Vec<u128>)>,
-    /// The applied index at the last search that found none to forget, and when the oldest one ends.
+    /// The applied index of the last search that found nothing, and when the oldest session expires.
     first_end: Option<(Index, u64)>,
 }
 
-/// How much of the log the engine no longer needs.
+/// How much of the applied log is durable in the engine, and can therefore be compacted.
 struct Stored {
     /// The applied index that is durable in the engine. Log GC may remove entries up to it.
     durable: Index,
     /// The next value of `durable`, once this batch is durable.
     requested: Option<(BatchSeq, Index)>,
     bytes_since_durable: u64,
-    /// Ticks since it last applied an entry or lacked a connection to a member.
+    /// Ticks since the replica last applied an entry or lacked a connection to a member.
     idle_ticks: u64,
 }
 
-/// For how long it has had nothing to do (Z1).
+/// Tracks how long the replica has been idle, for hibernation (Z1).
 #[derive(Default)]
 struct Rest {
-    /// How the replica stood at its last tick.
+    /// The replica's activity mark at the last tick.
     mark: Mark,
-    /// Ticks for which it has stood so, and was idle.
+    /// Consecutive ticks in which the replica was idle and the mark did not change.
     ticks: u64,
     is_asleep: bool,
 }
 
-/// Each request and each election changes it.
+/// A value that changes with every request and every election, and so reveals activity between two ticks.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 struct Mark {
     position: (Term, Index),
@@ -131,7 +141,7 @@ struct Mark {
 /// What a replica must know if the shard loses its majority.
 #[derive(Default)]
 pub(crate) struct RecoveryState {
-    /// Set if this replica once became the only member.
+    /// Set if a forced recovery once made this replica the only member.
     pub(crate) forced: Option<Forced>,
     /// The highest log index that a leader has named.
     pub(crate) heard_index: Option<Index>,
@@ -139,27 +149,27 @@ pub(crate) struct RecoveryState {
     pub(crate) newer: Option<(u64, Membership)>,
 }
 
-/// Other parts change it through methods only: its own, or those of the parts that it shows them.
+/// One shard's replica on this store. Other modules change it only through its methods and those of its visible fields.
 pub(crate) struct Replica {
-    /// Its place in `Shards`.
+    /// The replica's index in `Shards`.
     at: usize,
     pub(crate) raft: Member<PendingRead>,
     descriptor: Descriptor,
     applied: Applied,
-    /// The totals of its session table (S3).
+    /// The totals of the shard's session table (S3).
     sessions: SessionTotals,
     pub(crate) model: Model,
     pub(crate) backlog: Backlog,
     forgetting: Forgetting,
     stage: Stage,
-    /// Set while it catches up after its log was damaged: it does not vote (P3).
+    /// Set while the replica catches up after its log was damaged. It does not vote meanwhile (P3).
     untrusted: Option<Untrusted>,
-    /// Reads the mark of an earlier attempt to rebuild it (P3).
+    /// The search for the mark that an earlier rebuild attempt left in the engine (P3).
     pub(crate) earlier_mark: Search<Option<Term>>,
-    /// Reads which databases a forced recovery makes it give up, for an applied index and the databases that were named.
+    /// The search for the databases that a forced recovery gives up, keyed by applied index and requested databases.
     pub(crate) giving_up: Search<((Index, UnsplittableSet), GivenUp)>,
     pub(crate) lease: Lease,
-    /// The last term in which it has given a read index to a follower (R5).
+    /// The last term in which this leader gave a read index to a follower (R5).
     shares_reads_in: Term,
     /// The stores of replicas that this one does not know as members. A configuration takes effect when it is applied,
     /// and messages of new members may come earlier.
@@ -176,7 +186,7 @@ pub(crate) struct Replica {
     outage: Option<Outage>,
     /// The leader and role at the end of the last turn.
     seen: (Option<ReplicaId>, Role),
-    /// Whether it is listed for the next turn.
+    /// Whether the replica is on the list of those that the next turn processes.
     dirty: bool,
 }
 
@@ -242,8 +252,8 @@ impl Replica {
         self.sessions
     }
 
-    /// Replaces its state by a snapshot. Returns the waiters of the writes that the snapshot skips: their outcome can
-    /// no longer be known here.
+    /// Replaces the applied state by a snapshot's. Returns the waiters of the writes that the snapshot skips, whose
+    /// outcome cannot be known here.
     pub(crate) fn take_over(
         &mut self,
         space: Space,
@@ -309,17 +319,17 @@ impl Replica {
         self.raft.role() == Role::Leader
     }
 
-    /// Whether it may take requests as the leader.
+    /// Whether the replica may take requests as the leader.
     pub(crate) fn serves(&self) -> bool {
         self.is_leader() && !self.is_being_rebuilt()
     }
 
-    /// Whether it takes part in consensus (P3, P4).
+    /// Whether the replica takes part in Raft (P3, P4).
     pub(crate) fn takes_part(&self) -> bool {
         self.stage.takes_part()
     }
 
-    /// Whether its data was damaged and it does not vote yet (P3).
+    /// Whether the replica is recovering from damaged data, and does not vote yet (P3).
     pub(crate) fn is_being_rebuilt(&self) -> bool {
         self.untrusted.is_some() || matches!(self.stage, Stage::Asking(_) | Stage::StartingOver)
     }
@@ -329,7 +339,7 @@ impl Replica {
         self.stage.is_installing()
     }
 
-    /// Whether it has had the shard's state, from the beginning or by a snapshot.
+    /// Whether the replica has the shard's state, from its creation or from a snapshot.
     pub(crate) fn is_initialized(&self) -> bool {
         self.applied.index > Index(0)
     }
@@ -341,7 +351,8 @@ impl Replica {
             .or_else(|| self.addresses.get(&replica).copied())
     }
 
-    /// The other voters and their stores; in a joint configuration those of the incoming half. They could lead.
+    /// The candidates for a leadership transfer: the other voters and their stores. In a joint configuration, the
+    /// incoming ones.
     pub(crate) fn other_voters(&self) -> impl Iterator<Item = (ReplicaId, StoreId)> + '_ {
         let descriptor = &self.descriptor;
         let members = descriptor.membership.members.iter().copied();
@@ -359,16 +370,16 @@ impl Replica {
         stores
     }
 
-    /// Whether it has proposed a split in this term that it has not applied yet. Splits of earlier terms come before
-    /// the term's first entry.
+    /// Whether a split was proposed in this term and is not applied yet. Splits of earlier terms are applied before the
+    /// term's first entry.
     pub(crate) fn is_splitting(&self) -> bool {
         self.changing
             .proposed_split()
             .is_some_and(|(term, index)| term == self.raft.term() && index > self.applied.index)
     }
 
-    /// Whether it may answer reads without a round now (L1). L3: not before it has applied an entry of its term, and
-    /// not between proposing and applying a split.
+    /// Whether the leader may answer reads without contacting a quorum (L1). It may not before it has applied an entry
+    /// of its term, nor between proposing and applying a split (L3).
     pub(crate) fn holds_lease(&self, lease_us: u64, now_us: u64) -> bool {
         let term = self.raft.term();
         !self.is_splitting() && self.applied.term == term && self.lease.holds(term, lease_us, now_us)
@@ -409,7 +420,7 @@ impl Replica {
         self.addresses.extend(addresses);
     }
 
-    /// A message has named this index of the log.
+    /// Records the highest log index that a leader's message has mentioned.
     pub(crate) fn note_index(&mut self, named: Option<Index>) {
         self.recovery.heard_index = self.recovery.heard_index.max(named);
     }
@@ -422,19 +433,20 @@ impl Replica {
         }
     }
 
-    /// The sweeps that it has proposed may never be applied.
+    /// Forgets which background writes are in flight, because they may never be applied. They will be found and
+    /// proposed again.
     pub(crate) fn forget_sweeps(&mut self) {
         self.forgetting.is_under_way = false;
         self.forgetting.search = Search::default();
         self.model.proposals_failed();
     }
 
-    /// Whether the core has work, or its leader or role has changed since the last turn.
+    /// Whether the Raft core has work, or the leader or role has changed since the last turn.
     pub(crate) fn needs_turn(&self) -> bool {
         self.raft.has_ready() || self.seen != (self.raft.leader(), self.raft.role())
     }
 
-    /// Returns the leader and role at the end of the turn before.
+    /// Records the current leader and role, and returns the previous ones.
     pub(crate) fn end_turn(&mut self) -> (Option<ReplicaId>, Role) {
         std::mem::replace(&mut self.seen, (self.raft.leader(), self.raft.role()))
     }
@@ -443,7 +455,7 @@ impl Replica {
         self.dirty
     }
 
-    /// Lists it for the next turn.
+    /// Schedules the replica for the next turn.
     pub(crate) fn mark_dirty(&mut self, host: &mut Host) {
         if !self.dirty {
             self.dirty = true;
@@ -459,7 +471,7 @@ impl Replica {
         self.at = at;
     }
 
-    /// Asserts the order of its log positions.
+    /// Asserts that the log's base, and the applied, commit and last index, are in order.
     pub(crate) fn validate(&self) {
         let log = self.raft.log();
         assert!(

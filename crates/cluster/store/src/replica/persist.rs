@@ -1,4 +1,7 @@
-//! Hands the core's work to the log, and tracks how much of the log the engine no longer needs.
+//! Appends a replica's entries and hard state to the Raft log, and tracks how much of the log may be compacted.
+//!
+//! The Raft log doubles as the engine's write-ahead log: applied entries stay in the engine's memory until it flushes.
+//! So an entry may be removed from the log only when the engine has made its effects durable.
 
 use quorate_member::{Appended, LogWrites};
 use quorate_raft::{AppendWork, Index, Message};
@@ -35,8 +38,8 @@ impl Replica {
         self.size.grow(bytes);
     }
 
-    /// Counts ticks in which all members could catch up. An only member counts none: nothing but its log could restore
-    /// a lost engine.
+    /// Counts idle ticks in which all members were reachable, after which the log is shortened. A sole member counts
+    /// none, because only its log could restore a lost engine.
     pub(crate) fn count_idle(&mut self, host: &Host, ticks: u64) {
         let members = &self.descriptor.membership.members;
         let counts = members.len() > 1 && members.iter().all(|(_, store)| host.is_reachable(*store));
@@ -55,13 +58,13 @@ impl Replica {
         std::mem::take(&mut self.log.bytes_since_durable)
     }
 
-    /// The engine was asked to become durable up to `batch`, its newest.
+    /// Records that the engine was asked to make `batch`, its newest, durable.
     pub(crate) fn durability_requested(&mut self, batch: BatchSeq) {
         self.log.requested = Some((batch, self.applied.index));
         self.log.bytes_since_durable = 0;
     }
 
-    /// The engine is durable up to a batch. Returns whether log GC may remove more than before.
+    /// Records that the engine is durable up to a batch. Returns whether more of the log may be compacted.
     pub(crate) fn engine_durable(&mut self, up_to: BatchSeq) -> bool {
         let Some((_, applied)) = self.log.requested.take_if(|(batch, _)| *batch <= up_to) else {
             return false;

@@ -100,7 +100,7 @@ impl Replica {
         self.load.serve(1);
     }
 
-    /// Answers a follower's question, which is confirmed like any read (R4).
+    /// Answers a follower's request for a read index. The request has been confirmed like any read (R4).
     pub(crate) fn give_read_index(&mut self, times: Times) -> ReadIndex {
         self.shares_reads_in = self.applied.term;
         ReadIndex {
@@ -110,7 +110,7 @@ impl Replica {
         }
     }
 
-    /// Whether it has a state of its shard that can be read, however old.
+    /// Whether the replica has a consistent state to read from, however stale.
     pub(crate) fn is_readable(&self) -> bool {
         self.is_initialized() && self.takes_part() && !self.is_installing() && !self.is_being_rebuilt()
     }

@@ -1,4 +1,5 @@
-//! Whether a replica has anything to do, and for how long it has had nothing (Z1).
+//! Decides whether a replica is idle, and counts for how long (Z1). `store::hibernation` uses this to stop the ticks of
+//! idle shards.
 
 use quorate_raft::{Index, ProgressState, ProgressView, Term};
 
@@ -13,7 +14,7 @@ impl Replica {
         self.rest.is_asleep
     }
 
-    /// Its term, and the last index of its log.
+    /// The replica's term and last log index.
     pub(crate) fn position(&self) -> (Term, Index) {
         (self.raft.term(), self.raft.last_index())
     }
@@ -26,7 +27,7 @@ impl Replica {
         }
     }
 
-    /// Whether it has applied its whole log, and nothing waits for a tick or for the disk.
+    /// Whether the whole log is applied, and nothing waits for a tick or for the disk.
     fn is_idle(&self) -> bool {
         let descriptor = &self.descriptor;
         (self.applied.term, self.applied.index) == (self.raft.term(), self.last_taken())
@@ -43,12 +44,12 @@ impl Replica {
             && is_settled(&descriptor.conf_state, &descriptor.membership)
     }
 
-    /// Whether it is idle, and nothing has happened since its last tick.
+    /// Whether the replica is idle, and nothing has happened since its last tick.
     pub(crate) fn is_undisturbed(&self) -> bool {
         self.rest.mark == self.mark() && self.is_idle()
     }
 
-    /// Counts a tick. Returns for how many it has been undisturbed.
+    /// Counts a tick. Returns for how many consecutive ticks the replica has been undisturbed.
     pub(crate) fn count_rest(&mut self) -> u64 {
         self.rest.ticks = if self.is_undisturbed() {
             self.rest.ticks + 1
@@ -59,9 +60,9 @@ impl Replica {
         self.rest.ticks
     }
 
-    /// Whether it leads, and all followers have acknowledged its whole log. They must also have answered since the core
-    /// last checked its quorum, or the first check after the sleep would fail. And they must count as current, because
-    /// nothing measures their lag during the sleep.
+    /// Whether this is a leader whose followers have all acknowledged its whole log. They must also have answered since
+    /// the last quorum check, or the first check after hibernation would fail. And they must count as current, because
+    /// lag is not measured during hibernation.
     pub(crate) fn is_followed_by_all(&self) -> bool {
         let follows = |of: ProgressView| {
             of.state == ProgressState::Replicate && of.matched == self.raft.last_index() && of.recent_active
@@ -77,7 +78,8 @@ impl Replica {
                 .all(|(id, _)| self.raft.progress(id).is_some_and(follows) && is_current(id))
     }
 
-    /// Z4: the steady time at which a leader has something to remove; `None` while it has, or does not know.
+    /// When, by the steady clock, the leader next has keys or sessions to remove. `None` if it has such work, or does
+    /// not know (Z4).
     pub(crate) fn next_work_ms(&mut self) -> Option<u64> {
         let sessions_ms = self.next_forgetting_ms()?;
         let (model, shard) = self.lend();
@@ -103,7 +105,7 @@ impl Replica {
         self.rest.is_asleep = false;
     }
 
-    /// Whether it has the term and the leader that it had at its last tick.
+    /// Whether term and leader are unchanged since the last tick.
     pub(crate) fn has_same_leader(&self) -> bool {
         (self.rest.mark.position.0, self.rest.mark.leader) == (self.raft.term(), self.raft.leader())
     }

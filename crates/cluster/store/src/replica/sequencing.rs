@@ -1,5 +1,6 @@
-//! Connects a replica to its model, and to the model's [`Sequencer`] if it has one: passes it the requests that must
-//! wait, and answers those that end there.
+//! Connects a replica to its model's [`Sequencer`], which holds back requests that must wait before they enter the log:
+//! for a script, a locked slot or a blocking pop. This file passes requests to the sequencer, and answers those that
+//! end there.
 
 use quorate_proto::{Op, Outcome, Query, SessionWrite};
 use quorate_storage::engine::EngineError;
@@ -119,7 +120,7 @@ impl Replica {
         self.model.sequencer().is_some_and(Sequencer::has_blocked)
     }
 
-    /// Takes a write of the store itself for which nobody waits.
+    /// Takes an internal write, such as the removal of expired keys, for which no client waits.
     pub(crate) fn take_sweep(&mut self, host: &mut Host, times: Times, op: Op) {
         self.take_in_turn(host, times, op, None, NewWrite::own());
     }

@@ -1,4 +1,5 @@
-//! Gathers the plain SETs of a turn into one entry, so that the core, the log and the followers handle one and not many.
+//! Batches the plain SETs of one event-loop iteration into one log entry, so that Raft, the log and the followers pay
+//! the cost per entry once.
 
 use bytes::Bytes;
 use quorate_proto::{Feature, Op, PlainSet};
@@ -9,7 +10,7 @@ use crate::pending::routed::Ticket;
 use crate::pending::waiters::{NewWrite, SealedSetBatch, Waiter};
 use crate::time::Times;
 
-/// An entry of this size is still applied on the reactor.
+/// Limits that keep a batch small enough to be applied on the reactor thread.
 const SETS_MAX: usize = 128;
 const BYTES_MAX: usize = 32 << 10;
 
@@ -58,7 +59,8 @@ impl Replica {
         self.mark_dirty(host);
     }
 
-    /// Comes before another write is taken, and before the new writes are used.
+    /// Seals the open SET batch, if any. Must be called before another write is taken, and before the new writes are
+    /// proposed.
     pub(super) fn end_set_batch(&mut self) {
         let writes = &mut self.writes;
         let set_batch = &mut writes.set_batch;

@@ -1,8 +1,8 @@
-//! The size of a shard, as far as its leader has counted it.
+//! Estimates a shard's size from the leader's last scan and the bytes written since.
 
 use quorate_model_common::Space;
 
-/// The size of a shard.
+/// The estimated size of a shard.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Size {
     /// The bytes of the last count, with the shard's version and data space at that time.
@@ -25,7 +25,7 @@ impl Size {
         self.written = self.written.saturating_add(bytes);
     }
 
-    /// A count has ended, which began when `written` bytes had been applied.
+    /// Records the result of a scan. `written` is the value of [`Self::written`] when the scan began.
     pub(crate) fn note_count(&mut self, bytes: u64, of: (u64, Space), written: u64) {
         self.counted = Some((bytes, of));
         self.written -= written;

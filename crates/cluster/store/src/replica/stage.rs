@@ -14,19 +14,19 @@ pub(crate) struct VotersTerm {
     pub(crate) is_sound: bool,
 }
 
-/// The stage of a replica. It takes part in consensus only in the last three. `durability` has the steps from one to
-/// the next.
+/// The lifecycle stage of a replica. It takes part in Raft only in the last three. `host::durability` lists the steps
+/// between stages.
 #[derive(Debug)]
 pub(crate) enum Stage {
-    /// It is being created: this batch of the engine has its first state, and is not durable yet (P4).
+    /// The replica is being created. This engine batch has its initial state, and is not durable yet (P4).
     Creating { batch: BatchSeq },
-    /// Its log was damaged. It asks the other voters for their terms (P3).
+    /// The log was damaged. The replica is asking the other voters for their terms (P3).
     Asking(BTreeMap<ReplicaId, VotersTerm>),
-    /// Its log is being started over (P3).
+    /// The damaged log is being replaced by an empty one (P3).
     StartingOver,
-    /// It becomes the only member of a shard that lost its majority, once that is durable.
+    /// A forced recovery makes the replica the only member of its shard, once that is durable.
     BecomingOnlyMember,
-    /// It takes part.
+    /// Normal operation.
     Serving,
     /// The engine has a snapshot that is not durable yet (P5).
     Installing(AppendWork),
@@ -48,9 +48,9 @@ impl Stage {
 /// A replica that follows leaders, but must not vote yet (P3).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Untrusted {
-    /// The highest term in which it may have lost something.
+    /// The highest term in which the replica may have lost a vote or an entry.
     pub(crate) lost_term: Term,
-    /// Whether it has applied an entry of a later term. It votes again when that is durable.
+    /// Whether the replica has applied an entry of a later term. It votes again when that is durable.
     pub(crate) has_caught_up: bool,
 }
 

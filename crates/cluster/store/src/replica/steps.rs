@@ -1,5 +1,5 @@
-//! Changes the members of a shard step by step (M1). The present and the wanted members are part of the state that the
-//! shard's log changes, and the functions here depend on nothing else, so they give the same result on every replica.
+//! Membership changes by joint consensus, one step at a time (M1). The current and the wanted members are replicated
+//! state, and the functions here depend on nothing else, so they give the same result on every replica.
 //!
 //! A request first becomes a log entry that sets the *wanted* voters. From then on every leader works towards them, so
 //! a change survives its leader:
@@ -54,7 +54,6 @@ fn has(places: &[Place], replica: ReplicaId) -> bool {
     places.iter().any(|(id, _)| *id == replica)
 }
 
-/// Whether the configuration is joint.
 pub(crate) fn is_joint(conf: &ConfState) -> bool {
     !conf.voters_outgoing.is_empty()
 }
@@ -70,8 +69,8 @@ pub(crate) fn is_settled(conf: &ConfState, membership: &Membership) -> bool {
             .eq(conf.voters.iter().copied())
 }
 
-/// The membership as other stores are told of it. They do not get the configuration, so `before` names the former voters only
-/// while a change is under way. A damaged replica needs a quorum of every set that may vote (P3).
+/// The membership as it is reported to other stores. Reports lack the Raft configuration, so `before` names the former
+/// voters only while a change is in progress: a damaged replica needs a quorum of every set that may vote (P3).
 pub(crate) fn reported(conf: &ConfState, membership: &Membership) -> Membership {
     let mut reported = membership.clone();
     if is_settled(conf, membership) {
@@ -213,7 +212,7 @@ pub(crate) fn wanted_by(
     Ok(wanted)
 }
 
-/// M3: ids rise, so that none is ever used again.
+/// The highest replica id so far. Ids only rise, so that none is reused (M3).
 fn last_replica(membership: &Membership) -> ReplicaId {
     membership.last_replica
 }
@@ -268,8 +267,8 @@ pub(crate) fn set_wanted(
     Ok(())
 }
 
-/// Whether a change adds only wanted replicas, and on stores without another one. Other changes are void. No leader
-/// proposes them now, but an earlier one may have done so when the state was different.
+/// Whether a change adds only wanted replicas, and only on stores that have no other. Any other change is applied as a
+/// no-op. A leader may have proposed one when the state was different.
 pub(crate) fn is_allowed(membership: &Membership, change: &ConfChange) -> bool {
     change.changes.iter().all(|single| {
         let id = single.replica;

@@ -1,4 +1,5 @@
-//! The steps of a replica's life. Other parts decide when one is due; what it changes in the replica is here.
+//! A replica's lifecycle transitions: creation, snapshot installation, rebuilding, forced recovery and splits. Other
+//! modules decide when one is due; the methods here change the replica.
 
 use quorate_member::entry_bytes;
 use quorate_proto::SessionTotals;
@@ -14,7 +15,7 @@ use crate::records::forced::Forced;
 
 /// Creation (P4).
 impl Replica {
-    /// A replica that begins in another stage than serving, or with marks from an earlier life.
+    /// Sets the initial stage of a new replica, and the repair state that was found on disk.
     pub(crate) fn beginning(
         self,
         stage: Stage,
@@ -30,16 +31,17 @@ impl Replica {
         replica
     }
 
-    /// Takes the place of an empty replica of its shard, which may have heard a leader (L2).
+    /// Inherits the lease state and addresses of the uninitialized replica that this one replaces, which may have
+    /// promised a leader not to vote (L2).
     pub(crate) fn succeed(&mut self, empty: &mut Self) {
         self.lease = std::mem::take(&mut empty.lease);
         self.addresses = std::mem::take(&mut empty.addresses);
     }
 
-    /// Leaves the stage of creation if its first state is durable. Returns whether it did.
+    /// Starts serving if the replica's initial state is durable. Returns whether it did.
     pub(crate) fn finish_creation(&mut self, is_durable: impl Fn(BatchSeq) -> bool) -> bool {
         self.stage = match self.stage {
-            // A split has given it another first state.
+            // A split has replaced the initial state by one that is not durable yet.
             Stage::Creating { batch } if !is_durable(batch) => return false,
             Stage::Creating { .. } => Stage::Serving,
             _ => return false,
@@ -47,7 +49,7 @@ impl Replica {
         true
     }
 
-    /// The log has its first records. Returns whether the descriptor has changed.
+    /// Records that the log has the replica's first records. Returns whether the descriptor changed.
     pub(crate) fn mark_logged(&mut self) -> bool {
         std::mem::take(&mut self.descriptor.is_new)
     }
@@ -55,7 +57,7 @@ impl Replica {
 
 /// Snapshots (P5).
 impl Replica {
-    /// The engine has a snapshot. The core's work waits until that is durable.
+    /// Records that a snapshot was written to the engine. The log reset in `work` waits until that is durable.
     pub(crate) fn begin_install(&mut self, work: AppendWork) {
         self.stage = Stage::Installing(work);
     }
@@ -80,7 +82,7 @@ impl Replica {
 
 /// Rebuilding after damage (P3).
 impl Replica {
-    /// Keeps another voter's answer, if the replica still asks.
+    /// Records another voter's term, if the replica is still collecting them.
     pub(crate) fn note_voters_term(&mut self, voter: ReplicaId, answer: VotersTerm) {
         if let Stage::Asking(voters) = &mut self.stage {
             let known = voters.entry(voter).or_insert(answer);
@@ -101,7 +103,8 @@ impl Replica {
         self.stage = Stage::StartingOver;
     }
 
-    /// Returns true once: when it has applied an entry of a later term than any in which it may have lost something.
+    /// Returns true once, when the replica has applied an entry of a later term than any in which it may have lost
+    /// data.
     pub(crate) fn notice_caught_up(&mut self) -> bool {
         let applied = self.applied.term;
         self.untrusted.as_mut().is_some_and(|untrusted| {
@@ -114,21 +117,21 @@ impl Replica {
     }
 }
 
-/// Going on without a lost majority.
+/// Forced recovery after the loss of a majority.
 impl Replica {
-    /// It takes no part until the forced descriptor is durable.
+    /// Adopts the forced descriptor. The replica stays out of Raft until that is durable.
     pub(crate) fn become_only_member(&mut self, descriptor: Descriptor, forced: Forced) {
         self.descriptor = descriptor;
         self.recovery.forced = Some(forced);
         self.stage = Stage::BecomingOnlyMember;
     }
 
-    /// Takes part again, if it waited for that. Returns what was forced.
+    /// Resumes serving after [`Self::become_only_member`]. Returns `None` in any other stage.
     pub(crate) fn serve_alone(&mut self) -> Option<Forced> {
         let is_waiting = matches!(self.stage, Stage::BecomingOnlyMember);
         let forced = self.recovery.forced.filter(|_| is_waiting)?;
         self.stage = Stage::Serving;
-        // What it knows of a leader and of other replicas is about the former members.
+        // The lease and the addresses refer to the former members.
         self.lease = Lease::default();
         self.addresses.clear();
         Some(forced)
@@ -137,13 +140,13 @@ impl Replica {
 
 /// Splits.
 impl Replica {
-    /// The entry of a split is applied, whether or not the shard is split by it.
+    /// Advances the applied index over a split entry, whether the split succeeded or was refused.
     pub(crate) fn mark_split_applied(&mut self, entry: &Entry, stamp_ms: u64) {
         self.applied.stamp_ms = self.applied.stamp_ms.max(stamp_ms);
         self.mark_applied((entry.index, entry.term), entry_bytes(entry));
     }
 
-    /// Gives up what a new shard gets. `kept` are the totals of the sessions that stay.
+    /// Shrinks the shard by its new child's span. `kept` are the totals of the sessions that stay.
     pub(crate) fn split_off(&mut self, child: &Descriptor, kept: SessionTotals) {
         narrow(&mut self.descriptor, child);
         self.sessions = kept;

@@ -1,4 +1,8 @@
-//! Writes: taking them, proposing them, and answering those that take too long.
+//! A leader's writes, from their arrival until their entries are applied.
+//!
+//! Writes are stamped with the shard's time and encoded as they arrive, and proposed together at the end of the
+//! event-loop iteration. Each then waits under its index and term, until `apply` decides its outcome or its deadline
+//! passes.
 
 use quorate_model_common::sessions::{self, Standing};
 use quorate_proto::{Command, Feature, Op, Outcome, SessionWrite, UnknownReason};
@@ -22,9 +26,9 @@ impl Replica {
         times.wall_ms.max(self.writes.stamp_ms).max(self.applied.stamp_ms)
     }
 
-    /// The outcome of a session's write, if the applied state already has one (S4). It is final, so even a deposed
-    /// leader may report it. If the write is under way, it is proposed again, and the second entry then finds the
-    /// outcome of the first. So it is if the table is not in memory.
+    /// The recorded outcome of a session's write, if the applied state has one (S4). It is final, so even a deposed
+    /// leader may report it. Returns `None` also if the first attempt is still in flight or the session is not in
+    /// memory. The write is then proposed again, and its entry finds the outcome of the first.
     pub(crate) fn known_outcome(
         &self,
         engine: &dyn Engine,
@@ -60,7 +64,7 @@ impl Replica {
         host.health.is_full() || full_peer && !self.raft.is_quorum(&|id| store_of(id).is_some_and(has_space))
     }
 
-    /// Takes a write. The core gets it with the others of the turn.
+    /// Stamps and encodes a write, to be proposed with the others of this turn.
     pub(crate) fn take_write(
         &mut self,
         host: &mut Host,
@@ -84,7 +88,7 @@ impl Replica {
         self.mark_dirty(host);
     }
 
-    /// The same for a large write whose entry is made already.
+    /// Like [`Self::take_write`], for a large write that was encoded on another thread.
     #[cold]
     pub(crate) fn take_encoded(
         &mut self,
@@ -122,7 +126,7 @@ impl Replica {
         !self.writes.pending.is_empty()
     }
 
-    /// Gives up the spare room of the writes and reads that wait.
+    /// Releases the spare capacity of the replica's queues.
     pub(crate) fn free_buffers(&mut self) {
         self.writes.new.shrink_to_fit();
         self.writes.set_batch.sets.free_buffer();
@@ -131,7 +135,7 @@ impl Replica {
         }
     }
 
-    /// Whether somebody waits for a write that is decided, and only has to be applied here.
+    /// Whether somebody waits for a write that is committed but not yet applied here.
     pub(crate) fn owes_answers(&self) -> bool {
         let mut decided = self.writes.pending.range(..(self.raft.commit().next(), Term(0)));
         decided.any(|(_, write)| !matches!(write.waiter, None | Some(Waiter::None)))
@@ -181,7 +185,7 @@ impl Replica {
         self.writes.pending.insert(position, pending);
     }
 
-    /// The core did not take a write.
+    /// Answers a write whose proposal the Raft core refused, so that it is retried or reported as not applied.
     pub(crate) fn refused(&mut self, host: &mut Host, write: NewWrite, reason: &ProposeError) {
         let cause = match (reason, &write.request) {
             (ProposeError::TooManyUncommittedBytes, Some(request)) => {
@@ -230,7 +234,7 @@ impl Replica {
         }
     }
 
-    /// A5: gives the writes more time that only have to be applied here.
+    /// Extends the deadlines of writes that are committed and only wait to be applied (A5).
     pub(super) fn prolong_committed(&mut self, host: &mut Host, times: Times) {
         for (_, write) in self
             .writes

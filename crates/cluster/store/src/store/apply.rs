@@ -1,7 +1,9 @@
-//! Applies committed entries, as far as the turn's budget goes (rules A).
+//! The apply loop: applies committed entries of all shards without stalling the reactor thread (rules A).
 //!
-//! Each shard in line takes one step: a run of entries, a membership change, or what its job has done. The steps on the reactor
-//! share one batch of the engine. Then come the answers.
+//! Each turn (one iteration of the event loop) has a budget of rows, which `apply_queue` shares among the shards. Each
+//! shard takes one step: it executes a run of entries, applies a membership change, or adopts the result of its
+//! background job. Entries that exceed the budget or need the disk go to such a job. The steps on the reactor share one
+//! write batch of the engine, and their clients are answered after it is written.
 
 use quorate_model_common::Budgeted;
 use quorate_proto::ForwardBody;
@@ -41,7 +43,7 @@ impl Store {
             let mut stepped = std::mem::take(&mut self.to_apply.stepped);
             let mut batch = Batch::new(self.host.options.answers_bytes_max);
             while let Some((shard, share)) = self.to_apply.next(&self.host.options) {
-                // It may have been removed.
+                // The replica may have been removed since it was queued.
                 if let Some(at) = self.shards.find(shard)
                     && std::mem::take(&mut self.shards[at].backlog.is_in_line)
                 {
@@ -64,7 +66,8 @@ impl Store {
         self.run_queues(times)
     }
 
-    /// The committed entries that were not shown yet, for the simulator's checks. After a failed write the engine may have them.
+    /// The committed entries not yet passed to the observer, for the simulator's checks. After a failed write the
+    /// engine may have them.
     pub fn entries_to_apply(&self) -> impl Iterator<Item = (ShardId, &Entry)> {
         self.shards.iter().flat_map(|replica| {
             let entries = replica.backlog.entries.iter();
@@ -92,7 +95,7 @@ impl Store {
             (Some(Beside::NeedsMachine(rows)), _) => Some(rows),
             (None, None) => unreachable!("a replica without entries is not in line"),
             (None, Some(entry)) => match data_of(entry) {
-                // A5: the replica is put in line again with its next turn, at the latest by a tick.
+                // Backpressure (A5). The replica is queued again in its next turn, at the latest by a tick.
                 Some(data)
                     if (host.engine.is_congested() || host.spaces.pauses(replica.descriptor().shard))
                         && !data.is_empty()
@@ -139,7 +142,7 @@ impl Store {
         Ok(rows)
     }
 
-    /// Lets the entries that a job has run take effect. Returns the work in rows.
+    /// Adopts the entries that a job has executed. Returns the work in rows.
     #[cold]
     fn take_run(
         &mut self,
@@ -187,14 +190,14 @@ impl Store {
         Ok(())
     }
 
-    /// Writes the steps so far, with the rows that a job has made for the last one, and answers their writes.
+    /// Writes the batch to the engine, together with a job's rows if there are any, and answers the decided writes.
     fn write_batch(
         &mut self,
         times: Times,
         of_job: Option<PreparedBatch>,
         batch: &mut Batch,
     ) -> Result<(), StoreError> {
-        // Each step that applies something writes how far it has come.
+        // Every step that applies something writes its applied index, so an empty batch means no work.
         if batch.rows.changes.is_empty() {
             return Ok(());
         }
@@ -225,7 +228,7 @@ impl Store {
         Ok(())
     }
 
-    /// The engine has a replica's step. Lets all go on that waited for its entries.
+    /// Finishes a replica's step after its batch was written, and resumes whatever waited for those entries.
     fn end_step(
         &mut self,
         times: Times,
@@ -247,7 +250,7 @@ impl Store {
             .apply_done(applied)
             .map_err(StoreError::raft(shard))?;
         self.collect_log(at);
-        // Mostly nothing follows, and another round for the replica would be in vain.
+        // Usually nothing follows, and scheduling the replica again would be wasted.
         let replica = &mut self.shards[at];
         if replica.needs_turn() || replica.may_release() || replica.has_blocked() {
             replica.mark_dirty(&mut self.host);
@@ -255,8 +258,8 @@ impl Store {
         self.serve_applied(times, at)
     }
 
-    /// Answers a write whose outcome is known. One that certainly did not run (O1) is tried again: in the shard that
-    /// has its slot now, or behind the entry that took its place.
+    /// Answers a decided write. A write that certainly did not run (O1) is retried: in the shard that has its slot
+    /// after a split, or after the entry that replaced it.
     fn end(&mut self, ended: DecidedWrite) {
         let DecidedWrite {
             at,
@@ -287,7 +290,7 @@ impl Store {
     }
 }
 
-/// Adds to a run what the lookups find. Returns false if they need a job.
+/// Does the lookups on this thread and adds their result to the run. Returns false if they need a job.
 #[cold]
 fn look_up(searcher: &mut impl Searcher, lookups: &Lookups, run: &mut Executed) -> Result<bool, StoreError> {
     let Some(before) = searcher.try_here(|rows| lookups.run(rows))? else {

@@ -1,4 +1,5 @@
-//! Whose turn it is to apply entries, and how much work this turn still allows (A4).
+//! Round-robin scheduling of the shards that have entries to apply, within a budget of rows per event-loop iteration
+//! (A4).
 
 use std::collections::VecDeque;
 
@@ -7,17 +8,17 @@ use quorate_storage::ShardId;
 use crate::io::StoreOptions;
 use crate::replica::Replica;
 
-/// What a shard's step costs besides its entries: its records, and its core's turn.
+/// The fixed cost of a shard's step, in rows: writing its records and running its Raft core.
 const STEP_ROWS: u64 = 8;
-/// However small the budget is, a turn has room for so many steps.
+/// The budget always allows this many steps per turn.
 const STEPS_MIN: u64 = 8;
 
 #[derive(Default)]
 pub(super) struct ApplyLine {
-    /// The shards that can go on. One that has had its share goes to the back.
+    /// The shards that have entries to apply. A shard that has used its share goes to the back.
     shards: VecDeque<ShardId>,
     spent_rows: u64,
-    /// The places of the replicas that have a step in the batch under way. It is here for its allocation.
+    /// The indexes of the replicas that have a step in the current batch. Kept here to reuse the allocation.
     pub(super) stepped: Vec<usize>,
 }
 
@@ -26,7 +27,7 @@ impl ApplyLine {
         self.spent_rows = 0;
     }
 
-    /// Puts a replica in line if it can go on.
+    /// Queues a replica if it can make progress and is not queued yet.
     #[inline]
     pub(super) fn offer(&mut self, replica: &mut Replica) {
         if !replica.backlog.is_in_line && replica.backlog.can_go_on() {
@@ -40,7 +41,7 @@ impl ApplyLine {
         self.shards.is_empty()
     }
 
-    /// Whether a shard can go on in this turn.
+    /// Whether a shard is queued and this turn has budget left.
     #[inline]
     pub(super) fn has_work(&self, options: &StoreOptions) -> bool {
         !self.is_empty() && self.rows_left(options) > 0
@@ -61,11 +62,11 @@ impl ApplyLine {
             return None;
         }
         let share = self.rows_left(options) / self.shards.len() as u64;
-        // Smaller shares would spend the turn on steps.
+        // With smaller shares the fixed cost of steps would use up the budget.
         Some((self.shards.pop_front()?, share.max(4 * STEP_ROWS)))
     }
 
-    /// A step has taken so many rows.
+    /// Charges a step of `rows` rows to the turn's budget.
     #[inline]
     pub(super) fn spend(&mut self, rows: u64) {
         self.spent_rows += STEP_ROWS + rows;
@@ -76,7 +77,7 @@ impl ApplyLine {
 mod tests {
     use super::*;
 
-    /// Who gets a step in a turn, if each spends its share, or so many rows if that is more.
+    /// The shards that get a step in one turn, if each spends its share, or `rows` if that is more.
     fn turn(line: &mut ApplyLine, rows: u64) -> Vec<u64> {
         let mut served = Vec::new();
         line.begin_turn();

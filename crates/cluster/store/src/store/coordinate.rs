@@ -1,4 +1,5 @@
-//! Drives the coordinator of transactions over shards, while a replica here leads its shard (rules C).
+//! Drives the two-phase commit coordinator of cross-shard transactions, while a replica here leads the coordinator's
+//! shard (rules C). The protocol is in `model::coordinator`; this file feeds it and carries out its output.
 
 use quorate_proto::{Answer, Feature, ForwardBody, Op, Outcome, Query};
 use quorate_storage::ShardId;
@@ -14,7 +15,7 @@ use crate::requests::ForLeader;
 use crate::time::Times;
 
 impl Store {
-    /// Tells the coordinator whether it leads. Returns the place of its replica if it does.
+    /// Tells the coordinator whether its replica leads. Returns the replica's index if it does.
     pub(super) fn seat_coordinator(&mut self) -> Option<usize> {
         let at = self.shards.coordinator().filter(|at| self.shards[*at].serves());
         let replica = at.map(|at| &self.shards[at]);
@@ -26,7 +27,7 @@ impl Store {
     /// Takes a request that the coordinator answers from its memory, or through a batch.
     #[inline(never)]
     pub(super) fn ask_coordinator(&mut self, times: Times, request: ForLeader) {
-        // With its request, a read of a client here can be tried again like one that was forwarded.
+        // Keep the request with the waiter, so that a local client's read can be retried like a forwarded one.
         let waiter = request.waiter.retrying(request.request);
         if self.seat_coordinator() != Some(request.at) {
             self.host.answer(waiter, Outcome::NotLeader { leader: None });
@@ -50,12 +51,14 @@ impl Store {
         self.host.answer(waiter, Outcome::Done(answer));
     }
 
-    /// Lets the coordinator go on. It comes just before the turn's proposals, so a Decide is of its batch's term (C7).
+    /// Advances the coordinator. Runs just before the turn's proposals, so that a `Decide` is proposed in its batch's
+    /// term (C7).
     #[inline(never)]
     pub(super) fn coordinate(&mut self, times: Times) -> Result<(), StoreError> {
         let at = self.seat_coordinator();
         if let Some(at) = at {
-            // Its shard was made after the switch, which this store may not have heard of.
+            // The coordinator's shard exists only after the cluster's version switch, which this store may not have
+            // heard of.
             self.host.note_version(Feature::CrossShard.since())?;
             self.step_coordinator(times, at)?;
         }

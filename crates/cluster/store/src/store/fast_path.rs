@@ -1,7 +1,7 @@
-//! The short way for the most common requests: reads of one key under a lease, and plain SETs.
+//! The fast path for the most common requests: single-key reads under a leader lease, and plain SETs.
 //!
-//! It is open only if this worker leads the shard and nothing is unusual. Otherwise it changes nothing, and the caller makes
-//! an ordinary request.
+//! It skips routing and queueing, and applies only if this worker leads the shard and the request need not wait for
+//! anything. Otherwise it changes nothing, and the caller makes an ordinary request.
 
 use quorate_model_common::Budgeted;
 use quorate_proto::{Answer, Op, PlainSet, Query};
@@ -13,11 +13,11 @@ use crate::replica::reads::ReadPolicy;
 use crate::shards::router::Place;
 use crate::time::Times;
 
-/// A read by the fast path counts towards no turn's budget, so it must be small.
+/// A fast-path read is not charged to the turn's budget, so it must be small.
 const READ_ROWS_MAX: u64 = 64;
 
 impl Store {
-    /// The place of the replica that leads a slot's shard, and takes requests now.
+    /// The index of the local replica that leads a slot's shard, if it is taking requests.
     #[inline]
     fn leader_of_slot(&self, slot: u16) -> Option<usize> {
         let Place::Here(at) = self.shards.place_of_slot(slot)? else {

@@ -1,4 +1,4 @@
-//! Takes the jobs that have ended to those who wait for them.
+//! Delivers the result of a finished background job, and resumes the component that waits for it.
 
 use super::Store;
 use crate::error::StoreError;
@@ -6,7 +6,7 @@ use crate::pending::jobs::{JobDone, Wake};
 use crate::time::Times;
 
 impl Store {
-    /// Takes what a job of [`Effects::jobs`](crate::Effects::jobs) has done.
+    /// Takes the result of a job from [`Effects::jobs`](crate::Effects::jobs).
     ///
     /// # Errors
     ///

@@ -1,4 +1,8 @@
-//! How a leader here takes requests.
+//! The entry point of requests at a shard's leader.
+//!
+//! A write is checked against its session, the model's admission rules and the free disk space, and then goes to the
+//! replica to be proposed. A read is confirmed by the lease or a read index, and then served. Either may first have to
+//! wait in the sequencer.
 
 use quorate_proto::{Answer, ForwardBody, Op, Outcome, Session, SessionWrite};
 
@@ -103,7 +107,8 @@ impl Store {
         if let Some(identity) = &session
             && let Some(outcome) = replica.known_outcome(&*host.engine, times, identity, &op)?
         {
-            // E9: a replica that was elected in this turn has not yet sent the messages of the first attempt again.
+            // A replica that was elected in this turn has not yet re-sent the messages that the first attempt published
+            // (E9).
             let (shard, term) = (replica.descriptor().shard, replica.raft.term());
             if replica.is_leader() {
                 self.services.pubsub.elected(host, times.mono_us, shard, term);
@@ -141,7 +146,7 @@ impl Store {
         Ok(())
     }
 
-    /// A flush is also meant for the slots that a split takes away.
+    /// Refuses a flush that raced with a split, because it would miss the slots that the split moves away.
     pub(super) fn refuse_flush(&mut self, write: NewWrite) {
         match write.waiter {
             Waiter::Client(ticket) => self

@@ -1,5 +1,7 @@
-//! Reads whose client has little room for the answer. Only the leader finds out how long an answer is, and by then a
-//! thousand reads of the client may be under way.
+//! Backpressure for reads: limits the size of an answer to what the client's connection can buffer.
+//!
+//! Only the leader finds out how large an answer is, and by then a thousand pipelined reads may be in flight. So each
+//! read carries a limit. A read that exceeds it is deferred, and repeated when the client has caught up.
 
 use super::Store;
 use crate::api::{ClientRequest, Deferred, RequestId};
@@ -35,7 +37,7 @@ impl Store {
         self.run_queues(times)
     }
 
-    /// Makes a deferred read again, with another limit.
+    /// Repeats a deferred read with a new limit.
     pub fn resume(&mut self, read: Deferred, bytes_max: u32) {
         self.requests.resume(read, bytes_max);
     }

@@ -1,5 +1,5 @@
-//! Tells publish/subscribe what it must know of the replicas and the requests here, and does for it what only the store
-//! can: it withholds answers, and proposes entries.
+//! Connects publish/subscribe (`model::redis::pubsub`) to the store. This file gives it the state of the local replicas
+//! and requests, releases the answers that waited for messages to be delivered, and proposes its entries.
 
 use quorate_proto::{EntryMark, Feature, Op, ShardProgress, UnknownReason, Unsplittable};
 use quorate_request::Span;
@@ -66,7 +66,8 @@ impl Store {
         }
     }
 
-    /// E12: the new shard of a split knows nothing of the messages that are on their way, so none may be.
+    /// Whether none of the shard's published messages is in flight. A split must wait for that, because the new shard
+    /// would know nothing of them (E12).
     pub(super) fn may_split(&self, at: usize) -> bool {
         let (replica, receipts) = (&self.shards[at], &self.services.pubsub.receipts);
         !self.host.has_subscribers
@@ -116,7 +117,8 @@ impl Store {
     }
 }
 
-/// How far a replica has come, if its shard can publish. The coordinator's does so only with [`Feature::MessageOrder`].
+/// A replica's progress, if its shard can publish. The coordinator's shard publishes only with
+/// [`Feature::MessageOrder`].
 pub(super) fn progress(replica: &Replica, has_order: bool) -> Option<ShardProgress> {
     let (descriptor, applied) = (replica.descriptor(), replica.applied());
     let leads = replica.is_leader() && applied.term == replica.raft.term();

@@ -14,11 +14,11 @@ use quorate_storage::engine::BatchSeq;
 use super::Store;
 use crate::snapshots::log_bounds;
 
-/// A shard that was idle for so many ticks, 20 seconds at default settings, keeps so many bytes of its log.
+/// A shard that was idle for `IDLE_TICKS`, 20 seconds at default settings, keeps only `IDLE_BYTES` of its log.
 const IDLE_TICKS: u64 = 400;
 const IDLE_BYTES: u64 = 64 << 10;
-/// A log of many entries stays at three quarters of its bounds, and is cut by so many at a time. The logs of a store fill
-/// up together, and to free half of each at once holds up all commands for 25 ms.
+/// A long log is kept at three quarters of its bounds, and cut by this many entries at a time. A store's logs fill up
+/// together, and freeing half of each at once would stall all commands for 25 ms.
 const STEP_ENTRIES: u64 = 2_048;
 
 impl Store {
@@ -105,7 +105,7 @@ impl Store {
     }
 }
 
-/// The bytes and entries to which a log with so many is cut, if it is due under these bounds.
+/// The bytes and entries to keep of a log of the given size, or `None` if no cut is due.
 fn kept((bytes, count): (u64, u64), (bytes_max, count_max): (u64, u64)) -> Option<(u64, u64)> {
     if bytes > bytes_max || count > count_max {
         // To half, so that this does not run for each entry.

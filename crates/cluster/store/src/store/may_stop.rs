@@ -19,7 +19,7 @@ impl Store {
         report.is_stopping |= host.is_stopping();
         report.is_slow |= host.health_status().is_slow;
         if host.worker().is_first() {
-            // A circuit may lead through the node that wants to stop.
+            // A relayed connection may lead through the node that wants to stop.
             report.peers = host.peers.all_direct().collect();
         }
         let replicas = self.shards.iter();

@@ -1,31 +1,33 @@
-//! The store: it routes inputs to its parts, and returns effects.
+//! [`Store`]: the top of the state machine, which routes each input to the component that handles it.
 //!
-//! A driver passes inputs to [`Store::handle`]. Then it ends its turn with [`Store::advance`], which returns messages
-//! and log writes, and [`Store::apply`], which returns answers. It sends the messages between the two, so that
-//! followers work while the leader applies, and syncs the log after both.
+//! The driver (a reactor thread, or the simulator) runs an event loop, one iteration of which is called a "turn". In a
+//! turn it passes inputs to [`Store::handle`], then calls [`Store::advance`], which produces Raft messages and log
+//! writes, and [`Store::apply`], which applies committed entries and produces answers. It sends the messages between
+//! the two calls, so that followers work while the leader applies, and syncs the log after both. All shards share that
+//! sync (group commit).
 //!
-//! The parts own their state. If one part finds work for another, it leaves it in a queue of `Host`, and the store
-//! hands it on before the call ends (`run_queues`).
+//! Each component owns its state, and gets the shared `Host` as an argument. When one finds work for another, it queues
+//! a pending action in the `Host`, and `run_queues` dispatches it before the call returns.
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | `open` | creates the replicas from what the engine and the log hold |
 //! | `peers` | handles messages of other nodes |
-//! | `workers`, `telling` | exchange messages with the other workers of the store |
-//! | `lead` | takes requests as a leader |
-//! | `fast_path` | takes the most common of them by a shorter way |
+//! | `workers`, `worker_sync` | exchange messages with the other workers of the store |
+//! | `leader_requests` | takes requests as a leader |
+//! | `fast_path` | serves simple reads and plain SETs without routing them |
 //! | `follower_reads` | serves reads as a follower |
 //! | `read_queue` | serves confirmed reads, long and cold ones by jobs |
-//! | `parts` | what these two borrow from the store |
+//! | `parts` | the components that serving a read borrows from the store |
 //! | `rounds` | takes the requests that a sequencer releases, and has the driver run scripts |
-//! | `jobs` | takes what other threads have done |
+//! | `jobs` | delivers the results of background jobs |
 //! | `in_doubt` | asks the coordinator about batches that stay prepared |
-//! | `coordinate` | drives the coordinator of transactions over shards |
+//! | `coordinate` | drives the coordinator of cross-shard transactions |
 //! | `limited_reads` | defers reads whose answers are too long for their client |
-//! | `listeners` | tells publish/subscribe of the replicas and requests here, and withholds answers for it |
+//! | `pubsub` | connects publish/subscribe to the replicas and requests |
 //! | `turn` | sends and stores what the consensus cores ask for |
-//! | `apply`, `apply_line` | apply committed entries within the budget of a turn, then answer |
-//! | `tick` | does what is due as time passes |
+//! | `apply`, `apply_queue` | apply committed entries within the budget of a turn, then answer |
+//! | `tick` | runs the periodic work |
 //! | `hibernation` | stops the ticks of idle shards, and wakes them |
 //! | `log_gc` | removes log entries that the engine has made durable |
 //! | `may_stop` | says whether all shards can do without a node |
@@ -188,7 +190,7 @@ impl Store {
         self.run_queues(times)
     }
 
-    /// Borrows the components in which reads wait, and apart from them what they work with.
+    /// Splits the borrow of the store into the two read queues and the components that they work with.
     #[inline(always)]
     fn parts(&mut self) -> (Parts<'_>, &mut ReadQueue, &mut FollowerReads) {
         let parts = Parts {
@@ -201,7 +203,7 @@ impl Store {
         (parts, &mut self.read_queue, &mut self.follower_reads)
     }
 
-    /// Hands work from one part to another, until all queues are empty.
+    /// Dispatches the pending actions and the steps that have become durable, until none is left.
     #[inline]
     fn run_queues(&mut self, times: Times) -> Result<(), StoreError> {
         // Most inputs leave none.
@@ -255,7 +257,8 @@ impl Store {
             {
                 // Entries that this turn can apply go first.
                 for (shard, info) in removed {
-                    // A replica that owes answers first applies its writes. It is told again within a second.
+                    // A replica that owes answers applies its writes first. The removal is requested again within a
+                    // second.
                     if let Some(at) = self.shards.find(shard)
                         && !self.shards[at].owes_answers()
                     {
@@ -394,8 +397,8 @@ impl Store {
         Ok(())
     }
 
-    /// Runs a step in which the store may get its first users. U3: if they come late, nothing goes on that clients have
-    /// asked for without them.
+    /// Runs a step in which the store may first learn of the cluster's users. If it learns of them late, all requests
+    /// in flight are abandoned, because they were admitted without access control (U3).
     fn update_users<T>(
         &mut self,
         step: impl FnOnce(&mut Self) -> Result<T, EngineError>,
@@ -420,7 +423,7 @@ impl Store {
         self.services.pubsub.audience()
     }
 
-    /// The events of keys that are published.
+    /// Which keyspace notifications are published.
     #[must_use]
     pub fn key_events(&self) -> KeyEvents {
         self.services.pubsub.key_events()
@@ -436,7 +439,7 @@ impl Store {
             || self.coordinator.is_due()
     }
 
-    /// Renews the budgets for reading and applying. The driver calls it each time that it has looked for input.
+    /// Renews the budgets for reading and applying. The driver calls it each time it has polled for input.
     #[inline]
     pub fn begin_turn(&mut self) {
         self.to_apply.begin_turn();
@@ -450,13 +453,13 @@ impl Store {
         !self.to_apply.is_empty()
     }
 
-    /// What the driver is to do. The driver takes it out.
+    /// The effects that the driver must perform. The driver removes them from here.
     pub fn effects(&mut self) -> &mut Effects {
         &mut self.host.out
     }
 
-    /// Gives up the spare room of queues and tables. A driver calls it now and then, or each of them would keep the room
-    /// of its busiest moment. It changes nothing else.
+    /// Releases the spare capacity of queues and tables. The driver calls it periodically; otherwise each would keep
+    /// its peak size.
     pub fn free_buffers(&mut self) {
         self.buffers = Buffers::new();
         self.host.free_buffers();

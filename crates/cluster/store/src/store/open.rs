@@ -59,9 +59,9 @@ impl Store {
 
     /// Opens a store from what its engine and its log hold. `process` must differ from that of every earlier process.
     ///
-    /// The caller has made the engine durable since it opened it. Otherwise the store could promise something that only the
-    /// page cache holds (P1), or reset the log to it (P5). `machine` is the controller's state machine; its state is
-    /// replaced.
+    /// The caller must have made the engine durable since opening it. Otherwise the store could acknowledge data that
+    /// only the page cache holds (P1), or reset the log to it (P5). `machine` is the controller's state machine; its
+    /// state is replaced.
     pub fn open(
         identity: Identity,
         process: u64,
@@ -80,7 +80,7 @@ impl Store {
     ///
     /// # Panics
     ///
-    /// Unless they are 1 to [`WORKERS_MAX`].
+    /// If the number of workers is not between 1 and [`WORKERS_MAX`].
     pub fn open_workers(
         identity: Identity,
         process: u64,
@@ -149,7 +149,7 @@ impl Store {
             store.run_queues(times)?;
             workers.push(store);
         }
-        // So each one knows all shards of the store from the start.
+        // Exchange the first messages, so that each worker knows all shards of the store from the start.
         for from in 0..count {
             for (to, message) in std::mem::take(workers[from].mail()) {
                 workers[to].receive(times, message)?;
@@ -204,9 +204,9 @@ impl Store {
         Ok(())
     }
 
-    /// Says that no earlier process of this store has run since `mono_us`, for example because this one has locked the
-    /// directory then. So the election timeout without votes (L2) passes while log and engine are opened, and not after
-    /// that. To be called before the first input.
+    /// Declares that no earlier process of this store has run since `mono_us`, for example because this one locked the
+    /// directory then. A restarted node must not vote for an election timeout (L2); this lets that time pass while log
+    /// and engine are being opened. Call it before the first input.
     pub fn set_alone_since(&mut self, mono_us: u64) {
         self.host.process.set_alone_since(mono_us);
     }
@@ -227,7 +227,7 @@ impl Store {
         let mark = load_mark(&*self.host.engine, shard)?;
         let mut log = self.write_missing_first_records(&descriptor, applied, mark, log);
         let at_applied = term_at(&log, applied.index);
-        // If the log begins behind what the engine has applied, the engine has lost what it had made durable.
+        // If the log begins after the engine's applied index, the engine has lost data that it had made durable.
         let is_damaged = log.quarantined || log.base.0 > applied.index;
         let (stage, untrusted) = rebuild::at_open(is_damaged, mark, log.hard_state.term);
         if !stage.takes_part() {
@@ -306,7 +306,7 @@ impl Store {
     }
 }
 
-/// The term of the entry at `index`, if the log has it or begins right behind it.
+/// The term of the entry at `index`, if the log has it or begins right after it.
 fn term_at(log: &RecoveredShard, index: Index) -> Option<Term> {
     if log.base.0 == index {
         return Some(log.base.1);

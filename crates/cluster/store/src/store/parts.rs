@@ -1,5 +1,5 @@
-//! The parts of a store that serving a request needs. They are borrowed apart from the components in which reads wait, so
-//! that those can take them as an argument.
+//! The components of a store that serving a read needs. They are borrowed separately from the read queues, so that the
+//! queues' methods can take them as an argument.
 
 use quorate_model_common::Budgeted;
 use quorate_proto::{Answer, Outcome, Query};

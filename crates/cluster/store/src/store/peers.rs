@@ -1,4 +1,5 @@
-//! Handles messages of other nodes.
+//! Handles connections to other nodes and their messages. Each message is routed to the worker that owns its shard, and
+//! there to its component. Raft messages are filtered, and update the leader lease, on their way into the core.
 
 use quorate_proto::{Outcome, PeerMessage, RaftEnvelope, Request, UnsplittableSet};
 use quorate_raft::{Index, MessageBody};
@@ -19,7 +20,7 @@ use crate::time::Times;
 use crate::workers::notes::{Note, Path};
 
 impl Store {
-    /// The driver reports a new connection, of which all workers must know.
+    /// Handles a new connection, and tells the other workers of it.
     pub(super) fn connected(
         &mut self,
         times: Times,
@@ -61,7 +62,8 @@ impl Store {
         self.snapshots.resume(&mut self.host, store)?;
         let leads = |shard| self.shards.get(shard).is_some_and(Replica::is_leader);
         self.services.pubsub.peer_up(&mut self.host, store, leads);
-        // If the store was restarted, it cannot vouch for what was before. The others do that now, before it leads.
+        // A restarted peer cannot confirm the delivery of earlier messages. The other stores do so here, before it can
+        // lead.
         self.with_pubsub(times, |pubsub, host, here| {
             pubsub.ask_for_receipts(host, here.now_us);
             pubsub.listening.probe_replicas(host, here)
@@ -70,7 +72,7 @@ impl Store {
     }
 
     pub(super) fn peer_down(&mut self, store: StoreId) {
-        // K3: the driver would send them on the next connection, where they could overtake what was lost with this one.
+        // Drop the queued messages. On the next connection they could overtake those lost with this one (K3).
         self.host.out.sends.retain(|(to, _)| *to != store);
         self.host.peers.down(store);
         self.users.peer_down(store);
@@ -115,7 +117,7 @@ impl Store {
         message: PeerMessage,
     ) -> Result<(), StoreError> {
         let (from, _) = sender;
-        // K3: it could come behind messages of a later connection, or of a later process.
+        // A message of an old link could arrive after those of a later connection or process (K3).
         if self.link(from) != Some(link) || !self.users.admits(sender, &message, times.mono_us) {
             return Ok(());
         }
@@ -326,7 +328,7 @@ impl Store {
         if is_from_leader && replica.raft.term() == term && replica.raft.leader() == Some(sender) {
             replica.lease.hear(term, envelope.sent_at_us, times.mono_us);
         }
-        // L5: a follower with other timing does not promise what the lease counts on.
+        // A follower with other timing settings may vote before the lease ends (L5).
         let renews_lease = is_response && self.host.peers.agree_on_timing();
         if renews_lease && replica.raft.term() == term && replica.is_leader() && !replica.is_asleep() {
             let (raft, own) = (&replica.raft, replica.descriptor().replica);
@@ -352,7 +354,7 @@ fn is_ignored(host: &Host, times: Times, replica: &Replica, body: &MessageBody) 
         {
             true
         }
-        // L2
+        // Refuse to vote while the current leader's lease may hold (L2).
         MessageBody::Vote { transfer: false, .. } | MessageBody::PreVote { transfer: false, .. } => {
             host.options.leases
                 && replica.lease.refuses_votes(

@@ -35,7 +35,7 @@ const JOBS_MAX: usize = 4096;
 /// The budget of a medium job, as a multiple of the reactor's.
 const MEDIUM_FACTOR: u64 = 128;
 
-/// The reads of a worker that are jobs, and those that wait behind them.
+/// The reads of a worker that run as jobs, and the reads that wait for those.
 #[derive(Default)]
 pub(super) struct ReadQueue {
     reads: BTreeMap<ReadPlace, (Reader, State)>,
@@ -112,7 +112,7 @@ impl ReadQueue {
         Ok(())
     }
 
-    /// Takes a read that was served just now. It gets a place in its line if it needs a job or must follow one.
+    /// Takes a read that was just served. It gets a place in the queue if it needs a job or must follow one.
     pub(super) fn submit(&mut self, parts: &mut Parts<'_>, times: Times, mut reader: Reader, served: Served) {
         let line = reader.line();
         let follows_job = reader.is_in_order() && self.first_of(line).is_some();
@@ -382,7 +382,8 @@ impl Leadership {
 }
 
 impl Reader {
-    /// A forwarded read does not name its connection, so all reads that may be of one connection share a line.
+    /// The group within which answers keep their order. A forwarded read does not name its connection, so all reads
+    /// that may be of one connection share a group.
     fn line(&self) -> Line {
         match self {
             Self::Leader(read, Leadership { shard, .. }) => {
@@ -400,7 +401,7 @@ impl Reader {
         }
     }
 
-    /// Whether an earlier read of its line may be of its own connection.
+    /// Whether an earlier read of the same group may be of the same connection.
     fn is_in_order(&self) -> bool {
         match self {
             Self::Leader(read, _) => read.in_order,

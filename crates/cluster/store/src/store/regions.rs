@@ -7,7 +7,8 @@ use super::Store;
 use crate::shards::router::Place;
 
 impl Store {
-    /// Has a key space made, as soon as the cluster's version allows it. The first request for it does the same.
+    /// Requests the creation of a key space, as soon as the cluster's version allows it. The first request for it does
+    /// the same.
     pub fn want_key_space(&mut self, space: impl Into<OnDemand>) {
         self.control.key_spaces.want(space.into());
     }
@@ -15,13 +16,13 @@ impl Store {
     /// The regions of a key space, in order.
     #[must_use]
     pub fn regions(&self, space: KeySpace) -> Vec<Region> {
-        // One whose split is known only from its child is left out. Under its old version a shorter span would end the
-        // scans of clients early, and they would go on at the border that they know.
+        // Omit a region whose split is known only from its child. A shorter span under the old version would end
+        // clients' scans early, and they would resume at the old border.
         let region = |(span, place): (Span, Place)| self.region_of(place).filter(|found| found.span == span);
         self.shards.runs_in(space).filter_map(region).collect()
     }
 
-    /// By the replica here, unless other stores have reported a split that it has not applied.
+    /// Describes a region from the local replica, unless other stores have reported a split that it has not applied.
     fn region_of(&self, place: Place) -> Option<Region> {
         let (shard, epoch) = self.shards.epoch_of(place)?;
         let (span, membership) = match self.descriptor(shard).filter(|own| own.epoch == epoch) {

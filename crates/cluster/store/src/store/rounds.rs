@@ -1,4 +1,7 @@
-//! Takes the requests that a sequencer releases, and has the driver run its rounds of scripts (rules X).
+//! Takes the requests that a sequencer releases, and hands scripts to the driver (rules X).
+//!
+//! The leader runs a shard's waiting scripts as one "round" outside the store. When the round ends, the scripts' writes
+//! are proposed like any others, so followers replicate effects and run no scripts.
 
 use quorate_proto::Op;
 
@@ -46,7 +49,7 @@ impl Store {
     }
 
     fn begin_round(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
-        // The node that has sent the request may have heard of the switch earlier.
+        // The node that sent the request may have heard of the cluster's version switch before this one.
         self.host.note_version(Round::FEATURE.since())?;
         self.host.counters.script_rounds += 1;
         let (number, version) = (self.host.counters.script_rounds, self.host.version.in_force());
@@ -74,7 +77,7 @@ impl Store {
         Ok(())
     }
 
-    /// Takes what a round of [`Effects::rounds`](crate::Effects::rounds) has done.
+    /// Takes the result of a round from [`Effects::rounds`](crate::Effects::rounds).
     ///
     /// # Errors
     ///

@@ -33,9 +33,9 @@ pub struct ReplicaStatus {
     pub shard: ShardId,
     /// This store's replica.
     pub replica: ReplicaId,
-    /// Its role.
+    /// The replica's Raft role.
     pub role: Role,
-    /// Its term.
+    /// The replica's Raft term.
     pub term: Term,
     /// The store that leads, if known.
     pub leader: Option<StoreId>,
@@ -69,12 +69,12 @@ pub struct ReplicaStatus {
     pub sessions: SessionTotals,
     /// Whether the engine has a snapshot to which the log is not yet reset (P5).
     pub installing: bool,
-    /// Whether it sleeps (rules Z).
+    /// Whether the replica hibernates (rules Z).
     pub asleep: bool,
-    /// Whether it is a voter that receives a snapshot, or has not reached its leader's commit index since the store was
-    /// opened or since its last snapshot.
+    /// Whether the replica is a voter that is receiving a snapshot, or has not reached its leader's commit index since
+    /// the store was opened or since its last snapshot.
     pub catching_up: bool,
-    /// For how long a transaction over shards has held slots here, rounded down to ticks; 0 if none does.
+    /// For how long a cross-shard transaction has locked slots here, rounded down to ticks; 0 if none has.
     pub held_ms: u64,
 }
 
@@ -94,7 +94,7 @@ impl Store {
             .collect()
     }
 
-    /// The same for the key spaces that are one shard.
+    /// The routes of the key spaces that always consist of one shard.
     #[must_use]
     pub fn unsplittable_routes(&self) -> Vec<ShardRoute> {
         self.shards
@@ -167,7 +167,8 @@ impl Store {
             .collect()
     }
 
-    /// A learner does not count: its shard does without it, and its node serves meanwhile.
+    /// Whether a voter is still catching up. Learners do not count: their shard does not need them, and their node
+    /// serves meanwhile.
     fn is_catching_up(&self, replica: &Replica) -> bool {
         let of = replica.descriptor();
         let conf = &of.conf_state;
@@ -188,7 +189,7 @@ impl Store {
         )))
     }
 
-    /// [`Store::digest`] of this moment, as work for another thread.
+    /// Like [`Store::digest`], but takes a snapshot and returns the computation, to be run on another thread.
     pub fn digest_later(
         &self,
         shard: ShardId,
@@ -312,8 +313,8 @@ impl Store {
         self.host.peers.version(store) >= Some(feature.since())
     }
 
-    /// Whether the store is new, and has neither learned the newest version nor met an older store. Every store begins
-    /// with the first version. What that lacks is then expected in a moment, and not only after an upgrade.
+    /// Whether the store is new, and has neither learned the cluster's version nor met an older store. Every store
+    /// starts at the first version, so a missing feature is then expected in a moment, without an upgrade.
     #[must_use]
     pub fn awaits_version(&self) -> bool {
         self.host.version.is_first_switch_due() && !self.host.peers.has_met_older()
@@ -325,7 +326,7 @@ impl Store {
         self.control.is_atomic() && self.knows(Feature::CrossShard)
     }
 
-    /// How many of the shards that it leads may still have large keys in old forms.
+    /// How many of the shards led here may still have large keys in old encodings.
     #[must_use]
     pub fn unconverted_shards(&self) -> u64 {
         let led = self.shards.awake().filter(|replica| replica.is_leader());

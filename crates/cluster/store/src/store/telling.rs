@@ -1,4 +1,5 @@
-//! Finds what the other workers have not been told yet.
+//! Keeps the other workers of the store up to date on this worker's state: its condition, its replicas and the users.
+//! It remembers what was sent last, and sends only changes.
 
 use std::collections::BTreeMap;
 
@@ -13,20 +14,20 @@ use crate::users::UserCopy;
 use crate::workers::neighbors::{Change, Neighbor};
 use crate::workers::notes::{Condition, Note, UserLease};
 
-/// A shard's time changes with every write, so it is told only after so many ticks.
+/// A shard's time changes with every write, so it is sent only once in this many ticks.
 const TIME_TICKS: u64 = 20;
 
-/// What the others learn at once when it changes. Members and slots follow from the epoch.
+/// The part of a replica's state that is sent as soon as it changes. Members and slots change only with the epoch.
 type Gist = (ReplicaId, Epoch, Term, Option<StoreId>, Option<Outage>);
 
-/// What the others were told last.
+/// The state that was last sent to the other workers.
 #[derive(Debug, Default)]
 pub(crate) struct Telling {
     condition: Condition,
     users: Option<UserLease>,
     /// Each replica, with its shard's time.
     replicas: BTreeMap<ShardId, (Gist, u64)>,
-    /// The version of the routes and the tick at which they were looked at.
+    /// The routes' version and the tick at the last comparison.
     looked: Option<(u64, u64)>,
     times_due: u64,
 }
@@ -38,7 +39,7 @@ impl Telling {
         }
     }
 
-    /// For the first worker.
+    /// Sends the users if they have changed. Only the first worker calls this.
     pub(crate) fn users(&mut self, host: &mut Host, users: &UserCopy) {
         if !self.users.as_ref().is_some_and(|told| users.is_as(told)) {
             let lease = self.users.insert(users.lease());

@@ -1,4 +1,4 @@
-//! What is due as time passes.
+//! The store's periodic work: Raft ticks, timeouts, expiry, log compaction, and the timers of all other components.
 
 use quorate_proto::{Answer, ControlQuery};
 use quorate_request::KeySpace;
@@ -51,7 +51,7 @@ impl Store {
         queue.tick(&mut parts, times)?;
         self.tick_coordinator(times);
         self.end_late_withheld_answers(times);
-        // First, so that requests that came back at their deadline are ended below.
+        // Drain the queues first, so that requests that came back at their deadline are ended below.
         self.run_queues(times)?;
         let (host, shards) = (&mut self.host, &mut self.shards);
         host.health_tick(times);
@@ -101,7 +101,7 @@ impl Store {
         }
     }
 
-    /// What the first worker does for the whole store. Returns its question about the users, if it has one.
+    /// The periodic work that only the first worker does. Returns a request to read the users, if one is due.
     fn store_tick(&mut self, times: Times) -> Result<Option<ClientRequest>, StoreError> {
         self.control.version_tick(&mut self.host, &self.shards, times)?;
         self.control.atomic_tick(&mut self.host, &self.shards)?;

@@ -1,4 +1,8 @@
-//! Ends a turn: sends and stores what the consensus cores ask for, and handles durable log writes.
+//! The Raft "ready" loop, which runs at the end of each event-loop iteration (a "turn").
+//!
+//! For every replica with work it proposes the new writes, sends the messages, adds the new entries to one shared log
+//! write, and queues the committed entries to be applied. Responses that acknowledge entries or votes are sent only
+//! when the driver reports that log write as durable.
 
 use quorate_member::{LogToken, LogWrites};
 use quorate_proto::{Feature, PeerMessage, RaftEnvelope};
@@ -232,7 +236,7 @@ impl Store {
         let replica = &mut self.shards[at];
         let (leader, role) = (replica.raft.leader(), replica.raft.role());
         let seen = replica.end_turn();
-        // It may have led for only a part of the turn, and taken reads then.
+        // The replica may have led for only a part of the turn, and taken reads then.
         let was_leader = seen.1 == Role::Leader || !replica.raft.reads().is_empty() || replica.has_blocked();
         if (leader, role) == seen && (role == Role::Leader || !was_leader) {
             return;

@@ -40,8 +40,8 @@ pub(crate) fn voters(of: &Descriptor, counts: impl Fn(StoreId) -> bool) -> usize
     }
 }
 
-/// The same number for a shard that others have reported. Reports do not say which members vote, so one that is still
-/// joining counts too.
+/// Like `voters`, for a shard known only from reports. Reports do not say which members vote, so a joining member
+/// counts too.
 fn reported_voters(info: &ShardInfo, counts: impl Fn(StoreId) -> bool) -> usize {
     let of = &info.membership;
     let members = of.members.iter().filter(|member| of.wanted.contains(member));

@@ -1,4 +1,4 @@
-//! Messages between the workers of a store.
+//! Sends and receives the messages between a store's workers: the threads among which its shards are divided (rules K).
 
 use super::Store;
 use crate::error::StoreError;
@@ -19,8 +19,8 @@ impl Store {
     /// Messages for other workers, each with the number of its receiver. The driver takes them out and passes them to
     /// [`Store::receive`] there: all of them, in order.
     ///
-    /// K4: it posts them before it sends or replies anything. And before it gives a worker the request of a client, it
-    /// gives it all that was posted for it when the request arrived.
+    /// The driver must post them before it sends any message or reply. And before it gives a worker a client's request,
+    /// it must deliver all messages that were posted for that worker when the request arrived (K4).
     pub fn mail(&mut self) -> &mut Vec<(usize, WorkerMessage)> {
         if self.host.worker().has_other_workers() {
             let host = &mut self.host;

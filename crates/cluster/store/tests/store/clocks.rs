@@ -1,4 +1,4 @@
-//! Rules T with clocks that are wrong for a moment.
+//! Key expiry and shard time while a wall clock is briefly wrong (rules T).
 
 use bytes::Bytes;
 use quorate_proto::{Answer, Expiry, ForwardBody, Op, Outcome, Query, Session, SetCondition, SetExpiry};

@@ -1,4 +1,4 @@
-//! The switch of log compaction.
+//! The setting that turns log compaction off.
 
 use quorate_store::{FIRST, StoreOptions};
 

@@ -1,4 +1,4 @@
-//! Watches of keys that are being converted to their new forms (V1).
+//! WATCH on keys that are being converted to a new encoding (V1).
 
 use bytes::Bytes;
 use quorate_proto::{Answer, ForwardBody, Op, Ran, Reply, Run};

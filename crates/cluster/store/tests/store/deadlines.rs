@@ -1,4 +1,4 @@
-//! Requests that wait behind a large write.
+//! Deadlines are extended for requests that are delayed by a large write.
 
 use quorate_proto::{Answer, Outcome, UnknownReason};
 use quorate_store::{ClientOutcome, StoreOptions};

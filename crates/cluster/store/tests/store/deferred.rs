@@ -1,4 +1,4 @@
-//! Reads whose answers are longer than their client has room for.
+//! Reads are deferred when their answers exceed what the client can buffer.
 
 use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Feature, ForwardBody, PeerMessage, Query};
 use quorate_store::{

@@ -1,4 +1,4 @@
-//! What closes the fast path: holds, and everything else that a request would wait for.
+//! The fast path is refused whenever a request would have to wait, for example for a lock.
 
 use quorate_proto::{Answer, ForwardBody, Op, Query, Run};
 use quorate_raft::Role;

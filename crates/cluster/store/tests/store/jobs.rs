@@ -1,4 +1,4 @@
-//! What happens between the view of a read and the end of its job (rules J).
+//! Reads that run as background jobs, and events between a read's snapshot and the end of its job (rules J).
 
 use bytes::Bytes;
 use quorate_proto::{

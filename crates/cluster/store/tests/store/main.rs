@@ -1,5 +1,5 @@
-//! The scenarios PS of docs/internals/scenarios.md that need whole stores: removed replicas, snapshots, messages that
-//! create replicas, and requests with an old epoch.
+//! Tests of whole stores in one thread, without the simulator's faults. They include the scenarios PS of
+//! docs/internals/scenarios.md. `cluster` is the harness.
 
 #![allow(clippy::unwrap_used, reason = "an error is a failed test, in helpers too")]
 

@@ -1,4 +1,4 @@
-//! Requests of a connection that come back from a leader.
+//! A connection's requests keep their order when a leader sends some back to be retried.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, ForwardBody, Manage, PeerMessage, Query};

@@ -1,4 +1,4 @@
-//! Three stores, and the requests of a coordinator and of other clients.
+//! A test fixture: three stores, with helpers that send requests as a coordinator and as other clients.
 
 use bytes::Bytes;
 use quorate_proto::{

@@ -1,4 +1,4 @@
-//! Holds in memory: who waits for them, and what ends them.
+//! Slot locks in a leader's memory: which requests wait for them, and what releases them.
 
 use bytes::Bytes;
 use quorate_proto::Answer::Int;

@@ -1,4 +1,4 @@
-//! A shard's part in transactions over shards (rules C). The test is the coordinator.
+//! A shard as a participant in two-phase commit (rules C). The tests play the coordinator.
 
 mod holding;
 mod prepared;

@@ -1,4 +1,4 @@
-//! The prepared row: what it survives, and what Finish does with it.
+//! The stored record of a prepared batch: which failures it survives, and how `Finish` commits or aborts it.
 
 use quorate_proto::Answer::{Int, NeverRuns};
 use quorate_proto::{

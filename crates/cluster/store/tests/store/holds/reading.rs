@@ -1,4 +1,4 @@
-//! What a LockSlots answers, and the two looks of a read that needs none.
+//! The answers to `LockSlots`, and lock-free cross-shard reads: an optimistic read followed by validation.
 
 use bytes::Bytes;
 use quorate_proto::{
