@@ -17,8 +17,6 @@ use quorate_storage::log::{LogBatch, LogError, LogOp, LogOptions, OpenError, Raf
 use crate::log_common::{Model, ModelShard, SHARDS, describe, identity, model_of, payload};
 
 const ROUNDS: u64 = 6;
-const DEFAULT_SEEDS: u64 = 1000;
-
 #[test]
 fn power_loss_leaves_a_prefix_of_the_batches_that_holds_every_synced_one() {
     let env = |name| {
@@ -28,7 +26,7 @@ fn power_loss_leaves_a_prefix_of_the_batches_that_holds_every_synced_one() {
     };
     let seeds = match env("QUORATE_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..env("QUORATE_SEEDS").unwrap_or(DEFAULT_SEEDS),
+        None => 0..env("QUORATE_SEEDS").unwrap_or(quorate_testing::effort(100, 1000)),
     };
     let mut totals = Totals::default();
     for seed in seeds.clone() {
@@ -37,8 +35,8 @@ fn power_loss_leaves_a_prefix_of_the_batches_that_holds_every_synced_one() {
             Ok(counted) => totals.add(&counted),
             Err(panic) => {
                 eprintln!(
-                    "seed {seed} failed; replay: QUORATE_SEED={seed} cargo test -p quorate-storage --test \
-                     log_power_loss -- --nocapture"
+                    "seed {seed} failed; replay: QUORATE_SEED={seed} cargo test --workspace --test storage \
+                     log_power_loss:: -- --nocapture"
                 );
                 std::panic::resume_unwind(panic);
             }

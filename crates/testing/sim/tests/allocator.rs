@@ -81,7 +81,7 @@ fn the_same_seed_gives_the_same_trace_wherever_things_lie_in_memory() {
         SCATTERS.store(scatters, Ordering::Relaxed);
         let runs = Profile::ALL
             .iter()
-            .flat_map(|profile| [7, 8].map(|seed| (seed, *profile)));
+            .flat_map(|profile| (7..quorate_testing::effort(8, 9)).map(move |seed| (seed, *profile)));
         let reports = runs
             .map(|(seed, profile)| run(seed, profile, &options).unwrap())
             .collect();

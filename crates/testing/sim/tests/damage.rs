@@ -2,6 +2,7 @@
 //! rebuilt from its peers.
 
 use quorate_sim::{Counts, Fault, Options, Plan, Profile, World};
+use quorate_testing::effort;
 
 const SECOND: u64 = 1_000_000;
 
@@ -35,7 +36,8 @@ fn rebuilding(world: &World, node: usize) -> bool {
 #[test]
 fn x_10_a_replica_with_flipped_bits_in_its_log_is_rebuilt_from_its_peers() {
     let (mut rotten, mut quarantined) = (0, 0);
-    for seed in 0..16 {
+    let seeds = effort(2, 16);
+    for seed in 0..seeds {
         let nodes = if seed % 4 == 0 { 5 } else { 3 };
         let mut world = World::new(seed, plan(nodes), None);
         world.run_until(SECOND).unwrap();
@@ -57,7 +59,7 @@ fn x_10_a_replica_with_flipped_bits_in_its_log_is_rebuilt_from_its_peers() {
         }
     }
     assert!(
-        rotten > 50 && quarantined > 50,
+        rotten.min(quarantined) as u64 > seeds * 25 / 8,
         "{rotten} logs, {quarantined} looks"
     );
 }
@@ -67,7 +69,8 @@ fn x_10_a_replica_with_flipped_bits_in_its_log_is_rebuilt_from_its_peers() {
 #[test]
 fn x_10_a_store_that_lost_its_engine_is_rebuilt_from_its_log_and_its_peers() {
     let mut rebuilt = 0;
-    for seed in 0..10 {
+    let seeds = effort(2, 10);
+    for seed in 0..seeds {
         let mut world = World::new(seed, plan(3), None);
         world.run_until(3 * SECOND).unwrap();
         for round in 0..3 {
@@ -85,7 +88,7 @@ fn x_10_a_store_that_lost_its_engine_is_rebuilt_from_its_log_and_its_peers() {
         assert!(world.counts().snapshots > 0, "seed {seed}: {:?}", world.counts());
         world.heal_and_check().unwrap();
     }
-    assert!(rebuilt > 20, "{rebuilt} looks");
+    assert!(rebuilt as u64 > 2 * seeds, "{rebuilt} looks");
 }
 
 /// Regression test (seed 2039 of `disk`): a replica was rebuilt and voted again, and then another replica's log was
@@ -94,7 +97,8 @@ fn x_10_a_store_that_lost_its_engine_is_rebuilt_from_its_log_and_its_peers() {
 #[test]
 fn a_rebuilt_replica_stays_rebuilt_after_power_loss() {
     let mut rotten = 0;
-    for seed in 0..20 {
+    let seeds = effort(6, 20);
+    for seed in 0..seeds {
         let mut plan = plan(3);
         // Nothing becomes durable in time by itself.
         plan.store.durable_every_bytes = 1 << 30;
@@ -122,7 +126,7 @@ fn a_rebuilt_replica_stays_rebuilt_after_power_loss() {
         world.run_for(SECOND).unwrap();
         world.heal_and_check().unwrap();
     }
-    assert!(rotten > 10, "{rotten} pairs of logs");
+    assert!(rotten as u64 > seeds / 2, "{rotten} pairs of logs");
 }
 
 /// No property would notice if seeds never damaged a shard that has split or moved.

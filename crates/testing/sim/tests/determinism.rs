@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use quorate_sim::{Batch, Options, Profile, Sink, run};
+use quorate_testing::effort;
 
 fn options() -> Options {
     Options {
@@ -14,7 +15,7 @@ fn options() -> Options {
 #[test]
 fn the_same_seed_twice_gives_the_same_trace() {
     for profile in Profile::ALL {
-        for seed in [3, 4, 5] {
+        for seed in 3..effort(4, 6) {
             let reports = [0, 1].map(|_| run(seed, profile, &options()).unwrap());
             assert_eq!(reports[0], reports[1], "{profile} {seed}");
         }
@@ -55,7 +56,7 @@ fn the_readable_trace_is_the_same_byte_by_byte_and_changes_nothing() {
 fn the_number_of_threads_makes_no_difference() {
     let digest = |threads| {
         let batch = Batch {
-            seeds: 20..32,
+            seeds: 20..effort(24, 32),
             threads,
             keep_going: false,
         };

@@ -1,4 +1,4 @@
-//! Seeds of every profile: a few in every test run, a hundred whole ones of each on request.
+//! Seeds of every profile: a few in every test run, more in `.ci/full long`, and a hundred whole ones on request.
 //!
 //! A seed tells the same story only as long as the code stays the same. So none of these is a regression test: a bug that a
 //! seed has found becomes a scenario or a mutant.
@@ -158,42 +158,62 @@ fn short() -> Options {
     }
 }
 
+/// Too few seeds to expect every path to be reached, but every oracle checks them.
 #[test]
+fn two_seeds_of_each_profile() {
+    for profile in Profile::ALL {
+        for seed in 0..2 {
+            if let Err(failure) = quorate_sim::run(seed, profile, &short()) {
+                panic!("{failure}");
+            }
+        }
+    }
+}
+
+#[test]
+#[ignore = "long"]
 fn calm_seeds() {
     simulate(Profile::Calm, 0..8, &short());
 }
 
 #[test]
+#[ignore = "long"]
 fn lossy_seeds() {
     simulate(Profile::Lossy, 0..20, &short());
 }
 
 #[test]
+#[ignore = "long"]
 fn crashy_seeds() {
     simulate(Profile::Crashy, 0..20, &short());
 }
 
 #[test]
+#[ignore = "long"]
 fn disk_seeds() {
     simulate(Profile::Disk, 0..20, &short());
 }
 
 #[test]
+#[ignore = "long"]
 fn clock_seeds() {
     simulate(Profile::Clock, 0..20, &short());
 }
 
 #[test]
+#[ignore = "long"]
 fn moves_seeds() {
     simulate(Profile::Moves, 0..15, &Options::short());
 }
 
 #[test]
+#[ignore = "long"]
 fn splits_seeds() {
     simulate(Profile::Splits, 0..15, &Options::short());
 }
 
 #[test]
+#[ignore = "long"]
 fn placement_seeds() {
     simulate(Profile::Placement, 0..12, &Options::short());
 }
@@ -204,21 +224,25 @@ fn everything_seeds() {
 }
 
 #[test]
+#[ignore = "long"]
 fn ordered_seeds() {
     simulate(Profile::Ordered, 0..6, &Options::short());
 }
 
 #[test]
+#[ignore = "long"]
 fn transactions_seeds() {
     simulate(Profile::Transactions, 0..8, &Options::short());
 }
 
 #[test]
+#[ignore = "long"]
 fn queues_seeds() {
     simulate(Profile::Queues, 0..8, &Options::short());
 }
 
 #[test]
+#[ignore = "long"]
 fn followers_seeds() {
     simulate(Profile::Followers, 0..4, &Options::short());
 }

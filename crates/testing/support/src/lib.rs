@@ -35,3 +35,9 @@ pub fn shared(path: &str) -> PathBuf {
 pub fn setting(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |text| text.parse().expect(variable))
 }
+
+/// How many seeds or rounds a heavy test runs: `short` by default, and `long` if `QUORATE_LONG` is set, as in `.ci/full`.
+#[must_use]
+pub fn effort(short: u64, long: u64) -> u64 {
+    std::env::var_os("QUORATE_LONG").map_or(short, |_| long)
+}

@@ -8,6 +8,7 @@ use quorate_storage::engine::View;
 
 use crate::error::StoreError;
 use crate::host::Host;
+use crate::model::data_ranges;
 use crate::pending::search::Search;
 use crate::replica::Replica;
 use crate::shards::Shards;
@@ -112,7 +113,7 @@ fn next_count(shards: &Shards, step: u64) -> Option<Count> {
     Some(Count {
         shard: replica.descriptor().shard,
         of: data_version(replica),
-        parts: crate::model::data_ranges(replica.descriptor()),
+        parts: data_ranges(replica.descriptor()),
         after: None,
         bytes: 0,
         search: Search::default(),

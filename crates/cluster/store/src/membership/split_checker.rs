@@ -16,6 +16,7 @@ use super::split::check;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::pending_actions::{Purpose, RequestEvent};
+use crate::model::SplitSearch;
 use crate::model::unsplittables;
 use crate::pending::jobs::{JobKind, Wake};
 use crate::pending::search::Searcher;
@@ -178,10 +179,7 @@ fn measure(host: &mut Host, shards: &mut Shards, times: Times, at: usize) -> Res
     };
     let is_own = matches!(write.waiter, Waiter::None);
     let sliced = match stage {
-        Stage::Measuring => Some((
-            crate::model::SplitSearch::new(replica.descriptor().span.key_space()),
-            false,
-        )),
+        Stage::Measuring => Some((SplitSearch::new(descriptor.span.key_space()), false)),
         Stage::Slicing(search) => search.take()?,
         Stage::AwaitingIds { .. } => None,
     };

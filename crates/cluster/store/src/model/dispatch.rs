@@ -9,8 +9,8 @@ use bytes::Bytes;
 use quorate_model_common::Budgeted;
 use quorate_model_redis::{self as kv, EntryTime};
 use quorate_proto::{
-    Answer, Command, CommandError, EntryMark, ForwardBody, KeySpace, Op, Prepare, Publication, Query,
-    SessionTotals, Unsplittable,
+    Answer, Command, CommandError, EntryMark, ForwardBody, Op, Prepare, Publication, Query, SessionTotals,
+    Unsplittable,
 };
 use quorate_storage::engine::EngineError;
 
@@ -40,7 +40,7 @@ pub(crate) enum Model {
     Controller(Redis),
     Redis(Redis),
     /// A shard of `raw` or `txn`. It has no sequencer and no background work.
-    Ordered(KeySpace),
+    Ordered,
     /// The log of commit decisions. Its leader runs the [`Coordinator`](super::coordinator::Coordinator). No applied
     /// entry after the given one has published anything.
     Coordinator(EntryMark),
@@ -57,8 +57,8 @@ pub(crate) enum Written<'a> {
 /// Writes and reads.
 impl Model {
     pub(crate) fn of(descriptor: &Descriptor, applied: Applied) -> Self {
-        if let Some(space) = descriptor.span.key_space() {
-            return Self::Ordered(space);
+        if descriptor.span.key_space().is_some() {
+            return Self::Ordered;
         }
         if descriptor.span.as_unsplittable() == Some(Unsplittable::Coordinator) {
             return Self::Coordinator(unknown_through(applied));
@@ -75,7 +75,7 @@ impl Model {
     fn keys(&self) -> Option<&Redis> {
         match self {
             Self::Controller(keys) | Self::Redis(keys) => Some(keys),
-            Self::Ordered(_) | Self::Coordinator(_) => None,
+            Self::Ordered | Self::Coordinator(_) => None,
         }
     }
 
@@ -83,7 +83,7 @@ impl Model {
     fn keys_mut(&mut self) -> Option<&mut Redis> {
         match self {
             Self::Controller(keys) | Self::Redis(keys) => Some(keys),
-            Self::Ordered(_) | Self::Coordinator(_) => None,
+            Self::Ordered | Self::Coordinator(_) => None,
         }
     }
 
@@ -119,7 +119,7 @@ impl Model {
     pub(crate) fn admit(&self, context: &Context<'_>, op: &mut Op) -> Admission {
         match (self, op) {
             (Self::Controller(_), Op::Control(command)) => controller::admit(context, command),
-            (Self::Controller(_) | Self::Redis(_) | Self::Ordered(_) | Self::Coordinator(_), _) => {
+            (Self::Controller(_) | Self::Redis(_) | Self::Ordered | Self::Coordinator(_), _) => {
                 Admission::Now
             }
         }
@@ -176,7 +176,7 @@ impl Model {
                 }
                 Ok(Answer::Ok)
             }
-            (Self::Ordered(_), op) => ordered::apply(&mut batch.txn, descriptor, op),
+            (Self::Ordered, op) => ordered::apply(&mut batch.txn, descriptor, op),
             (Self::Controller(keys) | Self::Redis(keys), op) => {
                 keys.apply(batch, descriptor, EntryTime::of(stamp_ms, command), op)
             }
@@ -218,7 +218,7 @@ impl Model {
             (Self::Coordinator(last), Note::Published(entry, publications)) => {
                 outbox.add(shard.descriptor.shard, shard.raft, last, entry, publications);
             }
-            (Self::Coordinator(_) | Self::Ordered(_), _) => {}
+            (Self::Coordinator(_) | Self::Ordered, _) => {}
         }
     }
 
@@ -227,7 +227,7 @@ impl Model {
     pub(crate) fn lookups(&self, descriptor: &Descriptor, notes: &[Note]) -> Option<Lookups> {
         match self {
             Self::Redis(keys) => keys.lookups(descriptor, notes).map(Lookups),
-            Self::Controller(_) | Self::Ordered(_) | Self::Coordinator(_) => None,
+            Self::Controller(_) | Self::Ordered | Self::Coordinator(_) => None,
         }
     }
 
@@ -270,11 +270,11 @@ impl Model {
                 Query::Control(_) | Query::Timestamps { .. } | Query::TxnTimestamps { .. },
             ) => Ok(controller::serve(context, &read.query)),
             (Self::Controller(keys) | Self::Redis(keys), _) => keys.serve(context, view, read),
-            (Self::Ordered(_), Query::RawBackup { start, step }) => {
+            (Self::Ordered, Query::RawBackup { start, step }) => {
                 Ok(ordered::serve_backup(context, start, *step))
             }
             (Self::Coordinator(_), _) => Ok(Served::answer(Answer::Nil)),
-            (Self::Ordered(_), _) => ordered::serve(view, context.shard.descriptor, read),
+            (Self::Ordered, _) => ordered::serve(view, context.shard.descriptor, read),
         };
         if !served.as_ref().is_err_and(EngineError::is_would_block) {
             return served;
@@ -326,7 +326,7 @@ impl Model {
     pub(crate) fn is_idle(&self) -> bool {
         match self {
             Self::Redis(keys) => keys.sequencer.is_idle(),
-            Self::Ordered(_) => true,
+            Self::Ordered => true,
             Self::Controller(_) | Self::Coordinator(_) => false,
         }
     }

@@ -254,7 +254,7 @@ fn play(place: &Place, event: Event) -> Result<Told, String> {
         if event == Event::Timeout { 400 } else { 1_500 } + if is_blocking { Wait::GRACE_MS } else { 0 };
     let deadline = timeout_ms / TICK_MS;
 
-    let counters = |scene: &Scene| scene.cluster.nodes[client].store.counters().clone();
+    let counters = |scene: &Scene| *scene.cluster.nodes[client].store.counters();
     let before = counters(scene);
     scene.cluster.nodes[client].observed = Some((OBSERVED, Vec::new()));
     let request = ClientRequest {

@@ -210,7 +210,7 @@ impl ClientSession {
     /// This client as the target of another's REDIRECT. `None` unless it is logged in and connected.
     #[must_use]
     pub fn as_target(&self) -> Option<Redirect> {
-        (self.is_logged_in() && !self.ended()).then(|| Redirect {
+        (self.is_logged_in() && !self.ended()).then_some(Redirect {
             client: self.identity.number,
             connection: self.identity.id,
         })

@@ -216,7 +216,7 @@ impl ClientSession {
         let tracking = self.tracking.as_ref()?;
         let options = tracking.options.as_ref()?;
         let is_cached = !options.bcast && options.caches(tracking.is_caching_reversed);
-        (is_cached && ctx.node.knows(Feature::ScriptReads)).then(|| self.identity.number)
+        (is_cached && ctx.node.knows(Feature::ScriptReads)).then_some(self.identity.number)
     }
 
     /// The keys of a command whose reply the client may cache. A script is assumed to read the keys that it declares.
