@@ -59,10 +59,10 @@ impl Searcher for Host {
         &mut self,
         work: impl FnOnce(&Rows<'_>) -> Result<T, EngineError>,
     ) -> Result<Option<T>, EngineError> {
-        let rows = self.allowance.rows();
+        let rows = self.read_budget.rows();
         let view = Rows::new(&*self.engine, rows);
         let found = work(&view);
-        self.allowance.spend(rows - view.left());
+        self.read_budget.spend(rows - view.left());
         match found {
             Err(error) if error.is_would_block() => Ok(None),
             found => found.map(Some),

@@ -15,15 +15,15 @@
 
 pub(crate) mod durability;
 pub(crate) mod health;
+mod health_checks;
 mod jobs;
+mod messaging;
 mod panics;
 mod peers;
 pub(crate) mod pending_actions;
-mod post;
 pub(crate) mod process;
 pub(crate) mod spaces;
 mod turn;
-mod wellness;
 
 use bytes::Bytes;
 use quorate_member::{LogToken, LogWrites};
@@ -47,8 +47,8 @@ use crate::error::StoreError;
 use crate::io::{Effects, StoreOptions};
 use crate::model::garbage::{self, Garbage};
 use crate::model::rsm::CONTROLLER;
-use crate::pending::allowance::Allowance;
 use crate::pending::deadlines::Deadlines;
+use crate::pending::read_budget::ReadBudget;
 use crate::pending::routed::Ticket;
 use crate::pending::waiters::Waiter;
 use crate::pending::waiting::{Interruption, Timeouts, Waiting};
@@ -66,7 +66,7 @@ pub(crate) struct Host {
     pub(crate) process: Process,
     pub(crate) team: Team,
     pub(crate) turn: Turn,
-    pub(crate) allowance: Allowance,
+    pub(crate) read_budget: ReadBudget,
     pub(crate) pending_actions: PendingActions,
     pub(crate) options: StoreOptions,
     pub(crate) engine: Box<dyn Engine>,
@@ -95,7 +95,7 @@ impl Host {
             version: ClusterVersion::load(&*engine)?,
             turn: Turn::new(process.number()),
             spaces: SpaceList::new(team.common().next_space.clone()),
-            allowance: Allowance::new(options.work_rows_max, options.turn_rows_max()),
+            read_budget: ReadBudget::new(options.work_rows_max, options.turn_rows_max()),
             process,
             team,
             options,

@@ -175,7 +175,7 @@ fn create(
         Stage::Creating { batch }
     };
     let mut replica =
-        Replica::new(raft, descriptor, applied, SessionTotals::default()).beginning(stage, None, None);
+        Replica::new(raft, descriptor, applied, SessionTotals::default()).starting_in(stage, None, None);
     replica.note_addresses([leader]);
     shards.push(replica);
     shards.refresh();

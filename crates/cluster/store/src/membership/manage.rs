@@ -170,21 +170,23 @@ pub(crate) fn membership_tick(
         || replica.applied().term != replica.raft.term()
         || is_settled(conf, membership)
     {
-        shards[at].changing.rest();
+        shards[at].reconfiguration.reset_timers();
         return Ok(());
     }
     let own = descriptor.replica;
     let step = next_step(conf, membership, own, |id| has_caught_up(host, shards, at, id));
     let is_stuck = matches!(&step, Step::Wait(late) if late.iter().any(|id| is_away(host, shards, at, *id)));
     if !is_stuck {
-        shards[at].changing.forget_away();
+        shards[at].reconfiguration.reset_unreachable_ticks();
     }
     match step {
         Step::Nothing => Ok(()),
         Step::Propose(change) => {
             if removes_too_early(host, shards, at, &change) {
                 let wait_us = REMOVAL_TIMEOUTS * host.options.election_timeout_us();
-                let deadline_us = shards[at].changing.removal_deadline_us(times.mono_us + wait_us);
+                let deadline_us = shards[at]
+                    .reconfiguration
+                    .removal_deadline_us(times.mono_us + wait_us);
                 if !host.deadlines.is_late(deadline_us, times.mono_us) {
                     return Ok(());
                 }
@@ -201,14 +203,14 @@ pub(crate) fn membership_tick(
         }
         Step::Wait(_) if is_stuck => {
             let replica = &mut shards[at];
-            let away_ticks = replica.changing.count_away();
+            let away_ticks = replica.reconfiguration.count_unreachable_tick();
             let most = AWAY_TIMEOUTS * u64::from(host.options.election_ticks);
             let descriptor = replica.descriptor();
             if away_ticks <= most || !can_roll_back(&descriptor.conf_state, &descriptor.membership) {
                 return Ok(());
             }
             let before = descriptor.membership.before.clone();
-            replica.changing.forget_away();
+            replica.reconfiguration.reset_unreachable_ticks();
             host.counters.changes_turned_round += 1;
             propose_change(host, shards, times, at, wanted_change(before), None)
         }

@@ -38,9 +38,9 @@ use crate::pending::jobs::{JobKind, Wake};
 use crate::records::descriptor::{Applied, Descriptor, FIRST};
 use crate::replica::Replica;
 use crate::replica::apply::{DecidedWrite, version_of};
-use crate::replica::backlog::{Beside, Running};
+use crate::replica::backlog::{JobOutput, Running};
 use crate::replica::consensus::{first_state, new_core};
-use crate::replica::dividing::{Division, Halves, halves};
+use crate::replica::split::{Halves, PreparedSplit, halves};
 use crate::replica::stage::Stage;
 use crate::replica::steps::is_settled;
 use crate::shards::Shards;
@@ -95,7 +95,7 @@ pub(crate) fn begin_split(host: &mut Host, replica: &mut Replica) -> Result<(), 
     };
     let (parent, sessions, stamp_ms) = (replica.descriptor().clone(), replica.sessions(), command.stamp_ms);
     let (view, here, table) = (host.engine.snapshot(), host.id(), host.spaces.take());
-    let work = move || -> Result<Beside, StoreError> {
+    let work = move || -> Result<JobOutput, StoreError> {
         // Refuse while a cross-shard batch is prepared here: its record would stay with the parent while some of its
         // slots move to the child (C6).
         let checked = match prepared::load(&*view, &parent)? {
@@ -110,7 +110,7 @@ pub(crate) fn begin_split(host: &mut Host, replica: &mut Replica) -> Result<(), 
             }
             Err(error) => Err(error),
         };
-        Ok(Beside::Split(Box::new(Division { stamp_ms, halves })))
+        Ok(JobOutput::Split(Box::new(PreparedSplit { stamp_ms, halves })))
     };
     replica.backlog.wait_for(Running {
         result: host.begin_job(JobKind::Apply, Wake::Replica(shard), work),
@@ -126,7 +126,7 @@ pub(crate) fn apply_split(
     host: &mut Host,
     shards: &mut Shards,
     at: usize,
-    division: Division,
+    division: PreparedSplit,
 ) -> Result<Vec<DecidedWrite>, StoreError> {
     let replica = &mut shards[at];
     let entry = replica.next_entry();
@@ -261,10 +261,10 @@ pub(crate) fn start_new_replica(
     let state = first_state(before);
     let raft = new_core(&host.options, &child, applied, state, FIRST, Vec::new())?;
     let stage = Stage::Creating { batch };
-    let mut replica = Replica::new(raft, child, applied, sessions).beginning(stage, None, None);
+    let mut replica = Replica::new(raft, child, applied, sessions).starting_in(stage, None, None);
     if campaigns {
         replica
-            .changing
+            .reconfiguration
             .campaign_for(CAMPAIGN_TIMEOUTS * u64::from(host.options.election_ticks));
     }
     host.durability
@@ -280,7 +280,7 @@ pub(crate) fn start_new_replica(
             "shard {shard}: a split would end the quarantine of its replica"
         );
         let nothing = old.descriptor().spaces();
-        replica.succeed(old);
+        replica.inherit_from(old);
         shards.replace(at, replica);
         host.drop_spaces(batch, shard, nothing, &Span::NONE);
         // A snapshot that is being received for it is no longer needed.
@@ -298,11 +298,11 @@ pub(crate) fn start_new_replica(
 /// Repeated for a while, because the other replicas may not exist yet.
 pub(crate) fn campaign_for_child(host: &mut Host, shards: &mut Shards, at: usize) -> Result<(), StoreError> {
     let replica = &mut shards[at];
-    if matches!(replica.stage(), Stage::Creating { .. }) || !replica.changing.take_campaign_tick() {
+    if matches!(replica.stage(), Stage::Creating { .. }) || !replica.reconfiguration.take_campaign_tick() {
         return Ok(());
     }
     if replica.raft.role() == Role::Leader || replica.raft.leader().is_some() {
-        replica.changing.campaign_for(0);
+        replica.reconfiguration.campaign_for(0);
         return Ok(());
     }
     let shard = replica.descriptor().shard;

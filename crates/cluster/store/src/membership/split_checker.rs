@@ -21,7 +21,7 @@ use crate::model::unsplittables;
 use crate::pending::jobs::{JobKind, Wake};
 use crate::pending::search::Searcher;
 use crate::pending::waiters::{NewWrite, Waiter};
-use crate::replica::changing::{Plan, Stage};
+use crate::replica::reconfiguration::{Plan, Stage};
 use crate::replica::steps::is_settled;
 use crate::shards::Shards;
 use crate::time::Times;
@@ -50,7 +50,7 @@ pub(crate) fn request_split(
                 if shards[at].is_guarded()
                     || host.has_subscribers && shards[at].model.sequencer().is_some() =>
             {
-                shards[at].take_in_turn(host, times, Op::Split(Box::new(split)), None, write);
+                shards[at].take_or_queue_write(host, times, Op::Split(Box::new(split)), None, write);
                 return Ok(());
             }
             Ok(split) => return propose_split(host, shards, times, at, split, write),
@@ -78,7 +78,7 @@ fn can_split(shards: &Shards, at: usize, border: Option<&Address>) -> Result<(),
     let replica = &shards[at];
     let descriptor = replica.descriptor();
     let is_planned = replica
-        .changing
+        .reconfiguration
         .plan()
         .is_some_and(|plan| !plan.can_be_replaced());
     if replica.is_splitting() || is_planned {
@@ -135,7 +135,7 @@ pub(crate) fn split_tick(
         && replica.raft.transferring_to().is_none()
         && !replica.is_splitting()
         && is_settled(&descriptor.conf_state, &descriptor.membership);
-    if let Some(plan) = replica.changing.plan() {
+    if let Some(plan) = replica.reconfiguration.plan() {
         let is_over = plan.write.deadline_us <= times.mono_us || plan.term != replica.raft.term();
         if !is_ready || is_over {
             drop_split_plan(host, shards, at, Outcome::Busy);
@@ -147,7 +147,7 @@ pub(crate) fn split_tick(
     if bound > 0
         && is_ready
         && descriptor.span.can_split()
-        && replica.changing.written() >= bound / CHECK_DIVISOR
+        && replica.reconfiguration.written() >= bound / CHECK_DIVISOR
     {
         // Without a deadline, because it takes minutes to measure a large shard.
         plan_split(shards, at, None, NewWrite::own());
@@ -158,7 +158,7 @@ pub(crate) fn split_tick(
 /// Begins to prepare a split, at `border` or halfway.
 pub(crate) fn plan_split(shards: &mut Shards, at: usize, border: Option<&Address>, write: NewWrite) {
     let replica = &mut shards[at];
-    replica.changing.begin_plan(Plan {
+    replica.reconfiguration.begin_plan(Plan {
         term: replica.raft.term(),
         stage: match border {
             None => Stage::Measuring,
@@ -174,7 +174,7 @@ pub(crate) fn plan_split(shards: &mut Shards, at: usize, border: Option<&Address
 fn measure(host: &mut Host, shards: &mut Shards, times: Times, at: usize) -> Result<(), StoreError> {
     let replica = &mut shards[at];
     let descriptor = replica.descriptor().clone();
-    let Some(Plan { stage, write, .. }) = replica.changing.plan_mut() else {
+    let Some(Plan { stage, write, .. }) = replica.reconfiguration.plan_mut() else {
         return Ok(());
     };
     let is_own = matches!(write.waiter, Waiter::None);
@@ -206,7 +206,7 @@ fn measure(host: &mut Host, shards: &mut Shards, times: Times, at: usize) -> Res
         Some(border.unwrap_or_else(|| descriptor.span.middle()))
     };
     let Some(border) = border else {
-        replica.changing.take_plan();
+        replica.reconfiguration.take_plan();
         return Ok(());
     };
     request_split_ids(host, shards, times, at, &border)
@@ -222,7 +222,7 @@ pub(crate) fn request_split_ids(
 ) -> Result<(), StoreError> {
     let replica = &mut shards[at];
     let shard = replica.descriptor().shard;
-    let Some(plan) = replica.changing.plan_mut() else {
+    let Some(plan) = replica.reconfiguration.plan_mut() else {
         return Ok(());
     };
     plan.stage = Stage::AwaitingIds {
@@ -255,15 +255,15 @@ pub(crate) fn ids_for_split(
     let replica = &mut shards[at];
     let (term, serves) = (replica.raft.term(), replica.serves());
     let is_named = |plan: &Plan| plan.term == term && matches!(plan.stage, Stage::AwaitingIds { .. });
-    if !serves || !replica.changing.plan().is_some_and(is_named) {
+    if !serves || !replica.reconfiguration.plan().is_some_and(is_named) {
         return Ok(());
     }
-    let Some(plan) = replica.changing.take_plan() else {
+    let Some(plan) = replica.reconfiguration.take_plan() else {
         return Ok(());
     };
     let (Stage::AwaitingIds { border }, Answer::Int(first)) = (plan.stage, answer) else {
         // The controller refused, or did not answer with an id. The shard will be measured again.
-        replica.changing.measure_again();
+        replica.reconfiguration.measure_again();
         let refusal = match answer {
             Answer::Error(reason) => *reason,
             _ => CommandError::WrongIds,
@@ -282,10 +282,10 @@ pub(crate) fn ids_for_split(
 
 /// Gives up a split that is being prepared, and answers its request.
 pub(crate) fn drop_split_plan(host: &mut Host, shards: &mut Shards, at: usize, outcome: Outcome) {
-    if let Some(plan) = shards[at].changing.take_plan() {
+    if let Some(plan) = shards[at].reconfiguration.take_plan() {
         if matches!(plan.write.waiter, Waiter::None) {
             // The shard may still be too large, so it is measured again.
-            shards[at].changing.measure_again();
+            shards[at].reconfiguration.measure_again();
         }
         match plan.write.request {
             Some(request) => host
@@ -313,7 +313,9 @@ pub(crate) fn propose_split(
     let replica = &mut shards[at];
     let last = replica.raft.last_index();
     if last > before {
-        replica.changing.split_proposed((replica.raft.term(), last));
+        replica
+            .reconfiguration
+            .split_proposed((replica.raft.term(), last));
     }
     Ok(())
 }

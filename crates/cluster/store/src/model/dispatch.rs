@@ -20,7 +20,7 @@ use super::following::reading_as_follower;
 use super::notes::{Lookups, Note};
 use super::reading::{Found, Reading};
 use super::redis::Redis;
-use super::redis::participant::holds::SlotLocks;
+use super::redis::participant::locks::SlotLocks;
 use super::redis::pubsub::{Outbox, unknown_through};
 use super::redis::sequencer::Sequencer;
 use super::redis::summary::Summary;

@@ -13,7 +13,7 @@
 //! | `backup_views` | the snapshots that backups read |
 //! | `reading` | a read that can run on any thread |
 //! | `following` | follower reads |
-//! | `services`, `messenger` | state that a worker's models share, and how it reaches other stores |
+//! | `services`, `worker_io` | state that a worker's models share, and how it reaches other stores |
 //! | `controller`, [`rsm`] | the controller's model, and the interface to its state machine |
 //! | `redis` | the Redis model |
 //! | `ordered` | the model of the `raw` and `txn` key spaces |
@@ -31,7 +31,6 @@ mod following;
 pub(crate) mod garbage;
 mod notes;
 mod ordered;
-mod post;
 mod reading;
 mod redis;
 mod requests;
@@ -42,23 +41,23 @@ mod services;
 mod split_search;
 pub(crate) mod unsplittables;
 mod verdicts;
+mod worker_io;
 
 pub(crate) use context::{Applying, Context, ShardState, Tick};
 pub(crate) use dispatch::{Model, Written, bound_memory};
 pub(crate) use following::{reading_as_follower, serve_as_follower, suits_follower};
 pub(crate) use notes::{Lookups, Note};
-pub(crate) use post::Post;
 /// Redis's commands, for the crates above the store.
 pub use quorate_model_redis as kv;
 pub(crate) use reading::{Found, Reading};
 pub use redis::audience::Audience;
 pub use redis::blocked::{Blocked, BlockedStep, hold_timeout_ms, is_worth_repeating};
 pub(crate) use redis::participant::prepared;
-pub(crate) use redis::pubsub::{Here, Outbox, PubSub};
+pub(crate) use redis::pubsub::{Outbox, PubSub, WorkerState};
 pub(crate) use redis::sequencer::Sequencer;
 pub(crate) use redis::summary::Summary;
 pub(crate) use requests::{
-    add_trials, address_of_body, address_of_op, feature_of, fingerprint, frees_space, has_too_long_key,
+    add_prefetches, address_of_body, address_of_op, feature_of, fingerprint, frees_space, has_too_long_key,
     is_never_recorded, is_on_keys, is_step_of_batch, may_be_limited, moved_address, needs_quorum,
     needs_session, prepare_retry, question_about, slot_of_answer, slot_of_query,
 };
@@ -69,3 +68,4 @@ pub use rows::{digest, value};
 pub(crate) use services::Services;
 pub(crate) use split_search::SplitSearch;
 pub(crate) use verdicts::{Admission, Encoded, Released, Served};
+pub(crate) use worker_io::WorkerIo;

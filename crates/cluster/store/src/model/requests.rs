@@ -61,7 +61,7 @@ pub(crate) fn address_of_op(op: &Op) -> Option<Address> {
 pub(crate) fn address_of_query(query: &Query) -> Option<Address> {
     kv::address_of_query(query).or_else(|| match query {
         Query::Ordered(read) => Some(ordered::address_of_read(read)),
-        Query::LockSlots(hold) => Some(hold.at.clone()),
+        Query::LockSlots(lock) => Some(lock.at.clone()),
         Query::Release(release) => Some(release.at.clone()),
         Query::RawBackup { start, .. } => Some(start.clone()),
         _ => None,
@@ -120,7 +120,9 @@ pub(crate) fn is_step_of_batch(op: &Op) -> bool {
 #[inline]
 pub(crate) fn slot_of_answer(body: &ForwardBody) -> Option<u16> {
     match body {
-        ForwardBody::Write(Op::CrossShard(across)) => Some(kv::cross_shard::answer_slot(&across.work)),
+        ForwardBody::Write(Op::CrossShard(cross_shard)) => {
+            Some(kv::cross_shard::answer_slot(&cross_shard.work))
+        }
         _ => None,
     }
 }
@@ -139,14 +141,14 @@ pub(crate) fn fingerprint(op: &Op) -> u64 {
 
 /// Builds the request that asks whether a write has been applied. `None` for a write on the whole shard.
 pub(crate) fn question_about(op: &Op) -> Option<Op> {
-    if let (Op::RunIn(_), Some(whole)) = (op, unsplittables::of_op(op)) {
-        return Some(Op::SettleAt(whole.address()));
+    if let (Op::RunIn(_), Some(space)) = (op, unsplittables::of_op(op)) {
+        return Some(Op::SettleAt(space.address()));
     }
     let key = match op {
         // The question must reach the same shard. Databases from 1 on are stored at the slot of the empty key, whatever
         // their keys are called.
         Op::RunIn(_) | Op::FlushDatabases => Some(Bytes::new()),
-        Op::CrossShard(across) => return kv::cross_shard::question_about(across),
+        Op::CrossShard(cross_shard) => return kv::cross_shard::question_about(cross_shard),
         Op::Ordered(_) => return address_of_op(op).map(Op::SettleAt),
         op => op.keys().next().cloned(),
     };
@@ -237,18 +239,18 @@ pub(crate) fn is_on_keys(op: &Op) -> bool {
 
 /// Adds commands for prefetching. Together they read the rows that `command` will, and they can be dry-run in parallel
 /// on any state.
-pub(crate) fn add_trials(command: Command, trials: &mut Vec<Command>) {
+pub(crate) fn add_prefetches(command: Command, prefetches: &mut Vec<Command>) {
     let of_key = |key: &Bytes| Command::new(command.stamp_ms, None, Op::Delete { key: key.clone() });
     match &command.op {
         Op::Sets { sets, .. } => {
-            trials.extend(sets.iter().map(|set| of_key(&sets.bytes().slice_ref(set.key))))
+            prefetches.extend(sets.iter().map(|set| of_key(&sets.bytes().slice_ref(set.key))))
         }
-        Op::Sweep { due } => trials.extend(due.iter().map(|(_, key)| of_key(key))),
+        Op::Sweep { due } => prefetches.extend(due.iter().map(|(_, key)| of_key(key))),
         op @ (Op::Run(_) | Op::SetAllIfAbsent { .. }) => {
-            trials.push(command.clone());
-            trials.extend(op.keys().skip(1).map(of_key));
+            prefetches.push(command.clone());
+            prefetches.extend(op.keys().skip(1).map(of_key));
         }
-        op if is_on_keys(op) => trials.push(command),
+        op if is_on_keys(op) => prefetches.push(command),
         _ => {}
     }
 }

@@ -8,7 +8,7 @@ use quorate_model_redis::scripts::Runner;
 use quorate_proto::Feature;
 use quorate_storage::ShardId;
 
-use super::coordinator::pass::{Pass, Passed};
+use super::coordinator::pass::{Pass, PassResult};
 use super::redis::round;
 
 /// The scripts of a shard, or a pass over a batch of transactions.
@@ -28,7 +28,7 @@ pub struct Rounded(pub(crate) RoundEnd);
 #[derive(Debug)]
 pub(crate) enum RoundEnd {
     Shard(round::Rounded),
-    Batch(Passed),
+    Batch(PassResult),
 }
 
 impl Rounded {

@@ -69,7 +69,7 @@ pub(crate) fn feature_of_pair(key: &[u8], value: &Bytes) -> Option<Feature> {
 ///
 /// # Errors
 ///
-/// The engine's.
+/// If the engine cannot be read.
 pub fn digest(view: &dyn View, of: &Descriptor) -> Result<u64, EngineError> {
     let rows = match of.span.key_space() {
         Some(_) => ordered::digest(view, of)?,

@@ -93,7 +93,7 @@ pub trait StateMachine: Send {
     fn apply(&mut self, stamp_ms: u64, command: &ControlCommand, rows: &mut RowChanges) -> Answer;
 
     /// Adds to a command what only the leader knows, before it is checked.
-    fn complete(&self, _reign: Leadership, _command: &mut ControlCommand) {}
+    fn complete(&self, _leadership: Leadership, _command: &mut ControlCommand) {}
 
     /// Checks a command before the leader proposes it. This check can use what heartbeats have reported, which
     /// [`StateMachine::apply`] cannot, since that is not replicated. If it refuses, the refusal is the command's
@@ -107,7 +107,11 @@ pub trait StateMachine: Send {
     /// # Errors
     ///
     /// Why the command is refused.
-    fn precheck(&self, _reign: Option<Leadership>, _command: &ControlCommand) -> Result<(), CommandError> {
+    fn precheck(
+        &self,
+        _leadership: Option<Leadership>,
+        _command: &ControlCommand,
+    ) -> Result<(), CommandError> {
         Ok(())
     }
 
@@ -129,21 +133,21 @@ pub trait StateMachine: Send {
 
     /// Takes a store's report on its replicas that have no leader. Like heartbeats, it is neither replicated nor
     /// stored.
-    fn take_survivors(&mut self, _reign: Leadership, _store: StoreId, _survivors: Vec<Survivor>) {}
+    fn take_survivors(&mut self, _leadership: Leadership, _store: StoreId, _survivors: Vec<Survivor>) {}
 
     /// The shards that a store is to continue with a single replica, according to the log, as far as this is not known
     /// to be done. The store has just sent a heartbeat.
-    fn recoveries(&self, _reign: Leadership, _store: StoreId) -> Vec<Recovery> {
+    fn recoveries(&self, _leadership: Leadership, _store: StoreId) -> Vec<Recovery> {
         Vec::new()
     }
 
     /// The key spaces that are known to have a shard of their own, whether or not that shard has a leader.
-    fn own_shards(&self, _reign: Leadership) -> UnsplittableSet {
+    fn own_shards(&self, _leadership: Leadership) -> UnsplittableSet {
         UnsplittableSet::NONE
     }
 
     /// New key spaces of which a store is to create a replica. The store has just sent a heartbeat.
-    fn first_regions(&self, _reign: Leadership, _store: StoreId) -> Vec<FirstRegion> {
+    fn first_regions(&self, _leadership: Leadership, _store: StoreId) -> Vec<FirstRegion> {
         Vec::new()
     }
 

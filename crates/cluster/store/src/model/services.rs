@@ -8,11 +8,11 @@ use quorate_storage::engine::{Engine, EngineError};
 use quorate_storage::{ClusterId, Identity};
 
 use super::backup_views::BackupViews;
-use super::post::Post;
 use super::redis::listings::Listings;
 use super::redis::long_replies::LongReplies;
 use super::redis::pubsub::{Outbox, PubSub};
 use super::verdicts::Served;
+use super::worker_io::WorkerIo;
 use crate::shared::Shared;
 
 pub(crate) struct Services {
@@ -96,25 +96,25 @@ impl Services {
     }
 
     /// Sends the messages and invalidations of applied entries, once their rows are written to the engine.
-    pub(crate) fn written(&mut self, post: &mut impl Post, now_us: u64, outbox: Outbox) {
+    pub(crate) fn written(&mut self, io: &mut impl WorkerIo, now_us: u64, outbox: Outbox) {
         self.key_counts += outbox.led_counts;
         if !outbox.published.is_empty() {
-            for (link, duty) in outbox.published {
-                self.pubsub.applied(post, now_us, link, duty);
+            for (link, role) in outbox.published {
+                self.pubsub.applied(io, now_us, link, role);
             }
-            self.pubsub.ask_for_receipts(post, now_us);
+            self.pubsub.ask_for_receipts(io, now_us);
         }
         if let Some(report) = outbox.changed {
-            self.pubsub.listening.report(post, &report);
+            self.pubsub.listening.report(io, &report);
         }
     }
 
     /// Drops the snapshots and messages that have been kept for too long.
-    pub(crate) fn tick(&mut self, post: &impl Post, now_us: u64) {
+    pub(crate) fn tick(&mut self, io: &impl WorkerIo, now_us: u64) {
         self.long_replies.tick(now_us);
         self.listings.tick(now_us);
         self.pubsub.trim(now_us);
-        if post.is_first() {
+        if io.is_first() {
             self.backup_views.lock().tick(now_us);
         }
     }

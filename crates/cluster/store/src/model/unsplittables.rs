@@ -79,10 +79,10 @@ pub(super) fn split_off(
     })
 }
 
-/// The databases among `apart`, which have dedicated shards, if they were split off the shard with this span. Otherwise
+/// The databases among `moved`, which have dedicated shards, if they were split off the shard with this span. Otherwise
 /// none.
-pub(crate) fn taken_from(span: &Span, apart: UnsplittableSet) -> UnsplittableSet {
-    let databases = apart
+pub(crate) fn taken_from(span: &Span, moved: UnsplittableSet) -> UnsplittableSet {
+    let databases = moved
         .databases()
         .filter(|_| span.slots().contains(&DATABASES_SLOT));
     databases
@@ -103,10 +103,10 @@ pub(crate) struct GivenUp {
 pub(crate) fn give_up(
     view: &dyn View,
     shard: &Descriptor,
-    apart: UnsplittableSet,
+    moved: UnsplittableSet,
 ) -> Result<GivenUp, EngineError> {
     let (mut txn, mut given_away) = (Txn::new(view), shard.given_away);
-    for database in taken_from(&shard.span, apart).databases() {
+    for database in taken_from(&shard.span, moved).databases() {
         if !given_away.contains(Unsplittable::Database(database)) {
             dedicated::give_away(&mut txn, shard.sessions, database)?;
             given_away = given_away.with(Unsplittable::Database(database));

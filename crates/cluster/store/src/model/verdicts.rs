@@ -25,7 +25,7 @@ pub(crate) enum Served {
     After(Index, Option<Box<Op>>),
     /// The read must be served again after the requests that wait in the sequencer. The write that it needs, if there is
     /// one, must not pass them either.
-    Behind(Option<Box<Op>>),
+    AfterQueue(Option<Box<Op>>),
     /// The rows are still to be read, on the reactor if the budget allows it.
     Reading(Box<Reading>),
     /// The rows must be read by a job of this kind.

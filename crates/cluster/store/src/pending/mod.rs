@@ -10,9 +10,9 @@
 //! | `jobs` | work that another thread does, and its result |
 //! | `search` | the store's internal scans, which become jobs if they are slow |
 
-pub(crate) mod allowance;
 pub(crate) mod deadlines;
 pub(crate) mod jobs;
+pub(crate) mod read_budget;
 pub(crate) mod routed;
 pub(crate) mod search;
 pub(crate) mod waiters;

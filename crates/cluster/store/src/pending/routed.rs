@@ -15,7 +15,7 @@ pub(crate) struct OrderingQueueKey {
 
 /// The size limit for a read's answer (rule 6).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Room {
+pub(crate) enum AnswerLimit {
     Any,
     Bytes(u32),
     /// The read is deferred until the driver resumes it.
@@ -24,12 +24,12 @@ pub(crate) enum Room {
     Resumed(u32),
 }
 
-impl Room {
+impl AnswerLimit {
     pub(crate) fn bytes_max(self) -> Option<u32> {
         match self {
-            Room::Any => None,
-            Room::Deferred => Some(0),
-            Room::Bytes(bytes) | Room::Resumed(bytes) => Some(bytes),
+            AnswerLimit::Any => None,
+            AnswerLimit::Deferred => Some(0),
+            AnswerLimit::Bytes(bytes) | AnswerLimit::Resumed(bytes) => Some(bytes),
         }
     }
 }
@@ -52,7 +52,7 @@ pub(crate) struct Routed {
     pub(crate) own_session: Option<ShardId>,
     /// The write, while the request only asks whether it ran (rule 2). The request's body is an `Op::Settle` then.
     pub(crate) in_question: Option<Box<ForwardBody>>,
-    pub(crate) room: Room,
+    pub(crate) room: AnswerLimit,
 }
 
 impl Routed {
@@ -77,7 +77,7 @@ impl Routed {
             unsure: None,
             own_session: None,
             in_question: None,
-            room: Room::Any,
+            room: AnswerLimit::Any,
         }
     }
 

@@ -126,7 +126,7 @@ pub(crate) struct FollowerRead {
 
 /// A group of reads that may come from one ordering queue, and so are answered in order even if jobs serve them (J2).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Line {
+pub(crate) enum ReadGroup {
     /// Reads of a client of this worker, at a leader.
     OrderingQueue(OrderingQueueKey),
     /// Reads of a client of the given worker, at a follower.
@@ -139,7 +139,7 @@ pub(crate) enum Line {
 }
 
 /// A read's position in the read queue: its group, and a number that rises with each read.
-pub(crate) type ReadPlace = (Line, u64);
+pub(crate) type ReadPlace = (ReadGroup, u64);
 
 impl NewWrite {
     /// A write of the store itself.

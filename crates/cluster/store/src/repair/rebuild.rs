@@ -346,7 +346,7 @@ pub(crate) fn follow(
     let replica = Replica::new(raft, old.descriptor().clone(), old.applied(), old.sessions());
     let untrusted = Some(Untrusted::since(lost_term));
     let forced = old.recovery().forced;
-    shards.replace(at, replica.beginning(Stage::Serving, untrusted, forced));
+    shards.replace(at, replica.starting_in(Stage::Serving, untrusted, forced));
     shards[at].mark_dirty(host);
     Ok(())
 }

@@ -343,7 +343,7 @@ fn create_empty(
     let state = forced.raise(first_state(HardState::default()));
     let raft = new_core(&host.options, &descriptor, applied, state, FIRST, Vec::new())?;
     let stage = Stage::Creating { batch };
-    let replica = Replica::new(raft, descriptor, applied, totals).beginning(stage, None, Some(forced));
+    let replica = Replica::new(raft, descriptor, applied, totals).starting_in(stage, None, Some(forced));
     shards.push(replica);
     shards.refresh();
     host.routes_changed();

@@ -187,7 +187,7 @@ impl Replica {
             batch.outbox.proposed_in = newest.map_or(Term(0), |((_, term), _)| *term);
         }
         for note in std::mem::take(&mut run.notes) {
-            self.forgetting.is_under_way &= !matches!(note, Note::ExpiredSessions);
+            self.session_expiry.is_under_way &= !matches!(note, Note::ExpiredSessions);
             if let Note::Needs(feature) = &note {
                 batch.version = batch.version.max(feature.since());
             }

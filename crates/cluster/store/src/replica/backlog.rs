@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use quorate_raft::{Buffers, Entry, Index};
 use quorate_storage::engine::PreparedBatch;
 
-use super::dividing::Division;
 use super::execute::Executed;
 use super::fetched::Fetched;
+use super::split::PreparedSplit;
 use crate::error::StoreError;
 use crate::model::Summary;
 use crate::pending::jobs::Awaited;
@@ -20,14 +20,14 @@ pub(crate) struct Backlog {
     /// While a job applies entries, nothing else changes the shard's rows (A2).
     job: Option<Box<Running>>,
     /// Whether the shard is in the store's `ApplyQueue`.
-    pub(crate) is_in_line: bool,
+    pub(crate) is_queued_to_apply: bool,
     /// Backpressure: so much was unapplied at the last tick that the replica ignores further appends (A5).
     pub(super) is_full: bool,
 }
 
 /// A job that is applying the entries at the front of the backlog.
 pub(crate) struct Running {
-    pub(crate) result: Awaited<Result<Beside, StoreError>>,
+    pub(crate) result: Awaited<Result<JobOutput, StoreError>>,
     /// Jobs that prefetch rows for this one. Dropping them cancels those that have not started.
     pub(crate) _fetches: Vec<Awaited<()>>,
     pub(crate) since_tick: u64,
@@ -36,9 +36,9 @@ pub(crate) struct Running {
 }
 
 /// The result of an apply job.
-pub(crate) enum Beside {
+pub(crate) enum JobOutput {
     Ran(Box<Ran>),
-    Split(Box<Division>),
+    Split(Box<PreparedSplit>),
     /// A bounded job met an entry that exceeds its budget.
     TooLong,
     /// The entry needs the controller's state machine, which only the reactor has. These are the rows that it will
@@ -122,7 +122,7 @@ impl Backlog {
 
     /// Takes the job's result, if there was a job. Call it only if [`Self::can_go_on`] is true.
     #[inline]
-    pub(crate) fn take_result(&mut self) -> Result<Option<Beside>, StoreError> {
+    pub(crate) fn take_result(&mut self) -> Result<Option<JobOutput>, StoreError> {
         self.job.take().and_then(|job| job.result.take()).transpose()
     }
 }

@@ -32,7 +32,7 @@ impl ShardLoad {
     }
 
     /// Sets the load to a known zero, for a shard that starts to hibernate.
-    pub(crate) fn rest(&mut self, term: Term) {
+    pub(crate) fn set_zero(&mut self, term: Term) {
         *self = Self {
             term,
             beats: BEATS_MIN,

@@ -32,24 +32,24 @@
 //! | `size`, `load`, `members` | what is reported about the shard |
 
 pub(crate) mod apply;
+pub(crate) mod apply_job;
 pub(crate) mod backlog;
-pub(crate) mod beside;
-pub(crate) mod changing;
 pub(crate) mod consensus;
-pub(crate) mod dividing;
 pub(crate) mod execute;
 pub(crate) mod fetched;
-mod forgetting;
+mod idle;
 mod lag;
 pub(crate) mod lease;
 pub(crate) mod load;
 pub(crate) mod members;
 mod persist;
 pub(crate) mod reads;
-mod rest;
+pub(crate) mod reconfiguration;
 mod sequencing;
+mod session_expiry;
 mod set_batch;
 pub(crate) mod size;
+pub(crate) mod split;
 pub(crate) mod stage;
 pub(crate) mod steps;
 mod transitions;
@@ -74,10 +74,10 @@ use crate::pending::waiters::{NewWrite, PendingRead, PendingWrite, SetBatch, Wai
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::records::forced::Forced;
 use crate::replica::backlog::Backlog;
-use crate::replica::changing::Changing;
 use crate::replica::lag::Lag;
 use crate::replica::lease::Lease;
 use crate::replica::load::ShardLoad;
+use crate::replica::reconfiguration::Reconfiguration;
 use crate::replica::size::Size;
 use crate::replica::stage::{Stage, Untrusted};
 use crate::time::NothingDue;
@@ -98,7 +98,7 @@ struct Writes {
 
 /// The leader's state for expiring sessions (S3).
 #[derive(Default)]
-struct Forgetting {
+struct SessionExpiry {
     /// Whether an `ExpireSessions` entry is proposed and not yet applied.
     is_under_way: bool,
     none_due: Option<NothingDue>,
@@ -110,7 +110,7 @@ struct Forgetting {
 }
 
 /// How much of the applied log is durable in the engine, and can therefore be compacted.
-struct Stored {
+struct LogDurability {
     /// The applied index that is durable in the engine. Log GC may remove entries up to it.
     durable: Index,
     /// The next value of `durable`, once this batch is durable.
@@ -122,9 +122,9 @@ struct Stored {
 
 /// Tracks how long the replica has been idle, for hibernation (Z1).
 #[derive(Default)]
-struct Rest {
+struct IdleState {
     /// The replica's activity mark at the last tick.
-    mark: Mark,
+    mark: ActivityMark,
     /// Consecutive ticks in which the replica was idle and the mark did not change.
     ticks: u64,
     is_asleep: bool,
@@ -132,7 +132,7 @@ struct Rest {
 
 /// A value that changes with every request and every election, and so reveals activity between two ticks.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
-struct Mark {
+struct ActivityMark {
     position: (Term, Index),
     leader: Option<ReplicaId>,
     served: u64,
@@ -160,7 +160,7 @@ pub(crate) struct Replica {
     sessions: SessionTotals,
     pub(crate) model: Model,
     pub(crate) backlog: Backlog,
-    forgetting: Forgetting,
+    session_expiry: SessionExpiry,
     stage: Stage,
     /// Set while the replica catches up after its log was damaged. It does not vote meanwhile (P3).
     untrusted: Option<Untrusted>,
@@ -175,12 +175,12 @@ pub(crate) struct Replica {
     /// and messages of new members may come earlier.
     addresses: BTreeMap<ReplicaId, StoreId>,
     writes: Writes,
-    log: Stored,
-    pub(crate) changing: Changing,
+    log: LogDurability,
+    pub(crate) reconfiguration: Reconfiguration,
     pub(crate) size: Size,
     pub(crate) load: ShardLoad,
     recovery: RecoveryState,
-    rest: Rest,
+    idle: IdleState,
     pub(crate) lag: Lag,
     /// Set while no leader of the shard can be reached.
     outage: Option<Outage>,
@@ -199,7 +199,7 @@ impl Replica {
     ) -> Self {
         Self {
             at: 0,
-            log: Stored {
+            log: LogDurability {
                 durable: applied.index,
                 requested: None,
                 bytes_since_durable: 0,
@@ -211,7 +211,7 @@ impl Replica {
             },
             model: Model::of(&descriptor, applied),
             backlog: Backlog::default(),
-            forgetting: Forgetting::default(),
+            session_expiry: SessionExpiry::default(),
             raft,
             descriptor,
             applied,
@@ -224,11 +224,11 @@ impl Replica {
             shares_reads_in: Term(0),
             addresses: BTreeMap::new(),
 
-            changing: Changing::default(),
+            reconfiguration: Reconfiguration::default(),
             size: Size::default(),
             load: ShardLoad::default(),
             recovery: RecoveryState::default(),
-            rest: Rest::default(),
+            idle: IdleState::default(),
             lag: Lag::default(),
             outage: None,
             seen: (None, Role::Follower),
@@ -254,7 +254,7 @@ impl Replica {
 
     /// Replaces the applied state by a snapshot's. Returns the waiters of the writes that the snapshot skips, whose
     /// outcome cannot be known here.
-    pub(crate) fn take_over(
+    pub(crate) fn adopt_snapshot(
         &mut self,
         space: Space,
         header: SnapshotHeader,
@@ -373,7 +373,7 @@ impl Replica {
     /// Whether a split was proposed in this term and is not applied yet. Splits of earlier terms are applied before the
     /// term's first entry.
     pub(crate) fn is_splitting(&self) -> bool {
-        self.changing
+        self.reconfiguration
             .proposed_split()
             .is_some_and(|(term, index)| term == self.raft.term() && index > self.applied.index)
     }
@@ -435,9 +435,9 @@ impl Replica {
 
     /// Forgets which background writes are in flight, because they may never be applied. They will be found and
     /// proposed again.
-    pub(crate) fn forget_sweeps(&mut self) {
-        self.forgetting.is_under_way = false;
-        self.forgetting.search = Search::default();
+    pub(crate) fn reset_background_writes(&mut self) {
+        self.session_expiry.is_under_way = false;
+        self.session_expiry.search = Search::default();
         self.model.proposals_failed();
     }
 

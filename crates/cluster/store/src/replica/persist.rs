@@ -34,7 +34,7 @@ impl Replica {
     pub(super) fn applied_bytes(&mut self, bytes: u64) {
         self.log.bytes_since_durable += bytes;
         self.log.idle_ticks = 0;
-        self.changing.grow(bytes);
+        self.reconfiguration.grow(bytes);
         self.size.grow(bytes);
     }
 

@@ -48,7 +48,7 @@ impl Replica {
     /// Answers a request that never got into the log. Background work that has failed is found and proposed again.
     pub(super) fn answer_unproposed(&mut self, host: &mut Host, waiter: Waiter, outcome: Outcome) {
         if matches!(waiter, Waiter::None) && !matches!(outcome, Outcome::Done(_)) {
-            self.forget_sweeps();
+            self.reset_background_writes();
         }
         host.answer(waiter, outcome);
     }
@@ -73,7 +73,7 @@ impl Replica {
 
     /// Takes a write for the next proposal, or leaves it to the sequencer if it must wait.
     #[inline(always)]
-    pub(crate) fn take_in_turn(
+    pub(crate) fn take_or_queue_write(
         &mut self,
         host: &mut Host,
         times: Times,
@@ -121,8 +121,8 @@ impl Replica {
     }
 
     /// Takes an internal write, such as the removal of expired keys, for which no client waits.
-    pub(crate) fn take_sweep(&mut self, host: &mut Host, times: Times, op: Op) {
-        self.take_in_turn(host, times, op, None, NewWrite::own());
+    pub(crate) fn take_background_write(&mut self, host: &mut Host, times: Times, op: Op) {
+        self.take_or_queue_write(host, times, op, None, NewWrite::own());
     }
 
     /// Proposes the model's background work, if this replica leads.
@@ -148,7 +148,7 @@ impl Replica {
         };
         let (model, shard) = self.lend();
         for op in model.background_work(host, &shard, tick)? {
-            self.take_sweep(host, times, op);
+            self.take_background_write(host, times, op);
         }
         Ok(())
     }
@@ -165,7 +165,7 @@ impl Replica {
         for read in self.raft.reads_mut().take_all() {
             host.interrupt(Waiting::Read(read), cause);
         }
-        self.forget_sweeps();
+        self.reset_background_writes();
     }
 
     /// Ends the requests whose time is over.

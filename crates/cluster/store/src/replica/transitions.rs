@@ -7,8 +7,8 @@ use quorate_raft::{AppendWork, Entry, ReplicaId};
 use quorate_storage::engine::BatchSeq;
 
 use super::Replica;
-use super::dividing::narrow;
 use super::lease::Lease;
+use super::split::narrow;
 use super::stage::{Stage, Untrusted, VotersTerm};
 use crate::records::descriptor::Descriptor;
 use crate::records::forced::Forced;
@@ -16,7 +16,7 @@ use crate::records::forced::Forced;
 /// Creation (P4).
 impl Replica {
     /// Sets the initial stage of a new replica, and the repair state that was found on disk.
-    pub(crate) fn beginning(
+    pub(crate) fn starting_in(
         self,
         stage: Stage,
         untrusted: Option<Untrusted>,
@@ -33,7 +33,7 @@ impl Replica {
 
     /// Inherits the lease state and addresses of the uninitialized replica that this one replaces, which may have
     /// promised a leader not to vote (L2).
-    pub(crate) fn succeed(&mut self, empty: &mut Self) {
+    pub(crate) fn inherit_from(&mut self, empty: &mut Self) {
         self.lease = std::mem::take(&mut empty.lease);
         self.addresses = std::mem::take(&mut empty.addresses);
     }

@@ -11,7 +11,7 @@ use super::gateway::Requests;
 use crate::api::{Deferred, Refusal, RequestId};
 use crate::host::Host;
 use crate::io::BULK_ANSWER_BYTES_MIN;
-use crate::pending::routed::{Room, Routed};
+use crate::pending::routed::{AnswerLimit, Routed};
 
 impl Requests {
     /// Defers a read that was in flight, and tells the driver how large its answer is.
@@ -30,8 +30,9 @@ impl Requests {
     /// Whether a read in flight follows a deferred one, and so should be deferred too. If it were simply retried, the
     /// rest of a pipeline would be resent after each of its large answers.
     pub(super) fn follows_deferred(&self, routed: &Routed) -> bool {
-        let was_deferred = |first: &Routed| matches!(first.room, Room::Deferred | Room::Resumed(_));
-        routed.room != Room::Any
+        let was_deferred =
+            |first: &Routed| matches!(first.room, AnswerLimit::Deferred | AnswerLimit::Resumed(_));
+        routed.room != AnswerLimit::Any
             && self.is_premature(routed)
             && self
                 .ordering_queues
@@ -77,7 +78,7 @@ impl Requests {
         self.forwards.get(&id).is_some_and(|forward| {
             let queue = forward.routed.ticket().ordering_queue;
             let mut earlier = self.forwards.range(..id).map(|(_, earlier)| &earlier.routed);
-            earlier.any(|routed| routed.room != Room::Any && routed.ticket().ordering_queue == queue)
+            earlier.any(|routed| routed.room != AnswerLimit::Any && routed.ticket().ordering_queue == queue)
         })
     }
 
@@ -92,7 +93,7 @@ impl Requests {
         now_us: u64,
         is_wanted: impl Fn(RequestId) -> bool,
     ) {
-        let is_left = |routed: &Routed| routed.room == Room::Deferred && !is_wanted(routed.request.id);
+        let is_left = |routed: &Routed| routed.room == AnswerLimit::Deferred && !is_wanted(routed.request.id);
         for queue in self.ordering_queues.waiting_keys() {
             if self.ordering_queues.renew(queue, now_us) && self.ordering_queues.waiting(queue).any(is_left) {
                 for routed in self.ordering_queues.extract(queue, is_left) {

@@ -22,7 +22,7 @@ use super::spread;
 use crate::api::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode, Target};
 use crate::host::Host;
 use crate::model;
-use crate::pending::routed::{OrderingQueueKey, Room, Routed, Ticket};
+use crate::pending::routed::{AnswerLimit, OrderingQueueKey, Routed, Ticket};
 use crate::pending::waiters::Waiter;
 use crate::shards::Shards;
 use crate::shards::router::Place;
@@ -138,7 +138,7 @@ impl Requests {
         shards: &Shards,
         times: Times,
         request: ClientRequest,
-        room: Room,
+        room: AnswerLimit,
     ) -> Option<ForLeader> {
         self.under_way += 1;
         let place = shards.place_for(&request);

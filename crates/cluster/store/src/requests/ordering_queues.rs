@@ -32,7 +32,7 @@ use rustc_hash::FxHashMap;
 
 use crate::api::Deferred;
 use crate::model;
-use crate::pending::routed::{OrderingQueueKey, Room, Routed, Ticket};
+use crate::pending::routed::{AnswerLimit, OrderingQueueKey, Routed, Ticket};
 
 impl Routed {
     /// Turns a write that may have been applied into the question whether it was. Returns false if that is not
@@ -225,7 +225,7 @@ impl OrderingQueues {
         let first = queue
             .waiting
             .front()
-            .filter(|first| first.room != Room::Deferred)?;
+            .filter(|first| first.room != AnswerLimit::Deferred)?;
         let verdict = queue.check(&first.ticket(), to);
         if verdict == Verdict::Wait {
             return None;
@@ -324,7 +324,7 @@ impl OrderingQueues {
     /// Requeues a read until the driver resumes it (rule 6).
     pub(crate) fn defer(&mut self, mut routed: Routed) {
         let ticket = routed.ticket();
-        routed.room = Room::Deferred;
+        routed.room = AnswerLimit::Deferred;
         self.wait_again(routed);
         if let Some(queue) = self.queues.get_mut(&ticket.ordering_queue) {
             queue.deferred_from = Some(ticket.order.min(queue.deferred_from.unwrap_or(u64::MAX)));
@@ -340,7 +340,7 @@ impl OrderingQueues {
         if let Some(queue) = self.queues.get_mut(&key)
             && let Some(routed) = queue.waiting.iter_mut().find(|routed| routed.request.id == id)
         {
-            routed.room = Room::Resumed(bytes_max);
+            routed.room = AnswerLimit::Resumed(bytes_max);
             self.release(key);
         }
     }
@@ -357,7 +357,7 @@ impl OrderingQueues {
         for routed in queue.waiting.iter_mut().filter(|routed| routed.order >= from) {
             routed.since_us = now_us;
             routed.deadline_us = now_us.saturating_add(u64::from(routed.request.timeout_ms) * 1000);
-            if routed.room == Room::Deferred {
+            if routed.room == AnswerLimit::Deferred {
                 queue.deferred_from.get_or_insert(routed.order);
             }
         }

@@ -55,7 +55,7 @@ impl Shards {
     }
 
     pub(crate) fn wake(&mut self, at: usize) {
-        self.replicas[at].end_rest();
+        self.replicas[at].end_hibernation();
         if let Err(nth) = self.awake.binary_search(&at) {
             self.awake.insert(nth, at);
         }

@@ -214,7 +214,7 @@ impl Snapshots {
         let (old, span) = (replica.descriptor().spaces(), replica.descriptor().span.clone());
         let sessions = sessions::totals(&staged.excerpt, staged.space)?;
         let given_away = model::unsplittables::given_away(&staged.excerpt, staged.space)?;
-        let skipped = replica.take_over(staged.space, staged.header, sessions, given_away);
+        let skipped = replica.adopt_snapshot(staged.space, staged.header, sessions, given_away);
         let records = [replica.descriptor().record(), replica.applied().record(shard)];
         let records = records.into_iter().map(|(key, value)| (key, Some(value)));
         let batch = host.write(records.collect())?;

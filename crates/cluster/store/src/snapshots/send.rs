@@ -56,10 +56,10 @@ fn next_chunk(
         return Ok(None);
     }
     let (spaces, span) = (sending.spaces, sending.header.span.clone());
-    let (rows, bytes) = (host.allowance.rows(), host.options.snapshot_chunk_bytes);
+    let (rows, bytes) = (host.read_budget.rows(), host.options.snapshot_chunk_bytes);
     let view = Budgeted::new(&*sending.view, rows);
     let chunks = read_chunks(&view, (spaces, &span), after.clone(), (1, bytes));
-    host.allowance.spend(rows - view.left());
+    host.read_budget.spend(rows - view.left());
     if !chunks.as_ref().is_err_and(EngineError::is_would_block) {
         return Ok(chunks?.pop());
     }

@@ -20,11 +20,11 @@ use crate::pending::search::Searcher;
 use crate::pending::waiters::Waiter;
 use crate::pending::waiting::Interruption;
 use crate::replica::apply::{Batch, DecidedWrite, Retry};
-use crate::replica::backlog::{Beside, Ran};
-use crate::replica::beside::Cause;
-use crate::replica::dividing::Division;
+use crate::replica::apply_job::Cause;
+use crate::replica::backlog::{JobOutput, Ran};
 use crate::replica::execute::{Attempt, Executed, data_of};
 use crate::replica::fetched::Fetching;
+use crate::replica::split::PreparedSplit;
 use crate::time::Times;
 
 impl Store {
@@ -45,7 +45,7 @@ impl Store {
             while let Some((shard, share)) = self.to_apply.next(&self.host.options) {
                 // The replica may have been removed since it was queued.
                 if let Some(at) = self.shards.find(shard)
-                    && std::mem::take(&mut self.shards[at].backlog.is_in_line)
+                    && std::mem::take(&mut self.shards[at].backlog.is_queued_to_apply)
                 {
                     let rows = self.apply_step(times, at, share, &mut batch)?;
                     self.to_apply.spend(rows);
@@ -86,13 +86,13 @@ impl Store {
         let (host, replica) = (&mut self.host, &mut self.shards[at]);
         let key_events = self.services.pubsub.key_events();
         let fetched = match (replica.backlog.take_result()?, replica.backlog.first()) {
-            (Some(Beside::Ran(ran)), _) => return self.take_run(times, at, ran, batch),
-            (Some(Beside::Split(division)), _) => return self.take_split(at, *division).map(|()| 0),
-            (Some(Beside::TooLong), _) => {
-                replica.apply_beside(host, key_events, Cause::Long);
+            (Some(JobOutput::Ran(ran)), _) => return self.take_run(times, at, ran, batch),
+            (Some(JobOutput::Split(split)), _) => return self.take_split(at, *split).map(|()| 0),
+            (Some(JobOutput::TooLong), _) => {
+                replica.apply_in_job(host, key_events, Cause::Long);
                 return Ok(0);
             }
-            (Some(Beside::NeedsMachine(rows)), _) => Some(rows),
+            (Some(JobOutput::NeedsMachine(rows)), _) => Some(rows),
             (None, None) => unreachable!("a replica without entries is not in line"),
             (None, Some(entry)) => match data_of(entry) {
                 // Backpressure (A5). The replica is queued again in its next turn, at the latest by a tick.
@@ -125,7 +125,7 @@ impl Store {
                 {
                     let (model, shard) = replica.lend();
                     model.forget_cached(shard.descriptor);
-                    replica.apply_beside(host, key_events, Cause::Cold);
+                    replica.apply_in_job(host, key_events, Cause::Cold);
                     return Ok(rows);
                 }
                 let has_flushed = replica.adopt(&mut executed, is_tracked, batch);
@@ -136,8 +136,8 @@ impl Store {
                 model.note_changes(shard.descriptor, Written::Rows(&written.changes), has_flushed)?;
                 batch.add(written, executed);
             }
-            Attempt::TooLong => replica.apply_beside(host, key_events, Cause::Long),
-            Attempt::Lacking => replica.apply_beside(host, key_events, Cause::Cold),
+            Attempt::TooLong => replica.apply_in_job(host, key_events, Cause::Long),
+            Attempt::Lacking => replica.apply_in_job(host, key_events, Cause::Cold),
         }
         Ok(rows)
     }
@@ -155,7 +155,7 @@ impl Store {
         if let Some(lookups) = replica.model.lookups(replica.descriptor(), &ran.executed.notes)
             && !look_up(&mut self.host, &lookups, &mut ran.executed)?
         {
-            replica.look_up_beside(&mut self.host, ran, lookups);
+            replica.look_up_in_job(&mut self.host, ran, lookups);
             return Ok(0);
         }
         let Ran {
@@ -180,8 +180,8 @@ impl Store {
     }
 
     #[cold]
-    fn take_split(&mut self, at: usize, division: Division) -> Result<(), StoreError> {
-        for ended in apply_split(&mut self.host, &mut self.shards, at, division)? {
+    fn take_split(&mut self, at: usize, split: PreparedSplit) -> Result<(), StoreError> {
+        for ended in apply_split(&mut self.host, &mut self.shards, at, split)? {
             self.end(ended);
         }
         self.shards[at].with_sequencer(&mut self.host, |sequencer, _, _| {
@@ -274,7 +274,7 @@ impl Store {
                 return self
                     .parts()
                     .0
-                    .answer_behind_messages(shard, waiter, outcome, deadline_us);
+                    .answer_after_delivery(shard, waiter, outcome, deadline_us);
             }
             Some(Retry::Moved(address, op)) => (self.shards.stale_epoch(at, Some(address)), op),
             Some(Retry::Superseded(op)) => (outcome, op),

@@ -7,7 +7,7 @@ use quorate_storage::ShardId;
 use super::Store;
 use crate::error::StoreError;
 use crate::model::coordinator::decisions;
-use crate::model::coordinator::io::Surroundings;
+use crate::model::coordinator::io::Environment;
 use crate::model::coordinator::queue::Member;
 use crate::model::{Round, RoundOf};
 use crate::pending::waiting::Interruption;
@@ -16,7 +16,7 @@ use crate::time::Times;
 
 impl Store {
     /// Tells the coordinator whether its replica leads. Returns the replica's index if it does.
-    pub(super) fn seat_coordinator(&mut self) -> Option<usize> {
+    pub(super) fn update_coordinator_role(&mut self) -> Option<usize> {
         let at = self.shards.coordinator().filter(|at| self.shards[*at].serves());
         let replica = at.map(|at| &self.shards[at]);
         self.coordinator
@@ -29,7 +29,7 @@ impl Store {
     pub(super) fn ask_coordinator(&mut self, times: Times, request: ForLeader) {
         // Keep the request with the waiter, so that a local client's read can be retried like a forwarded one.
         let waiter = request.waiter.retrying(request.request);
-        if self.seat_coordinator() != Some(request.at) {
+        if self.update_coordinator_role() != Some(request.at) {
             self.host.answer(waiter, Outcome::NotLeader { leader: None });
             return;
         }
@@ -55,7 +55,7 @@ impl Store {
     /// term (C7).
     #[inline(never)]
     pub(super) fn coordinate(&mut self, times: Times) -> Result<(), StoreError> {
-        let at = self.seat_coordinator();
+        let at = self.update_coordinator_role();
         if let Some(at) = at {
             // The coordinator's shard exists only after the cluster's version switch, which this store may not have
             // heard of.
@@ -101,7 +101,7 @@ impl Store {
                 .load(&mut self.host, replica.descriptor().sessions)?;
         }
         let host = &self.host;
-        self.coordinator.step(&Surroundings {
+        self.coordinator.step(&Environment {
             times,
             timeouts: host.timeouts(times),
             election_us: host.options.election_timeout_us(),
@@ -120,7 +120,7 @@ impl Store {
     }
 
     pub(super) fn tick_coordinator(&mut self, times: Times) {
-        self.seat_coordinator();
+        self.update_coordinator_role();
         self.coordinator.tick(self.host.timeouts(times));
         self.answer_transactions();
     }

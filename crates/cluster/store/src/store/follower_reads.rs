@@ -201,11 +201,11 @@ fn serve(parts: &mut Parts<'_>, read: &FollowerRead, wall_ms: u64) -> Result<Ser
         return Ok(Served::ELSEWHERE);
     };
     let (host, descriptor, applied) = (&mut *parts.host, replica.descriptor(), replica.applied());
-    let (rows, mut counts) = (host.allowance.rows(), KeyCounts::default());
+    let (rows, mut counts) = (host.read_budget.rows(), KeyCounts::default());
     let view = Budgeted::new(&*host.engine, rows);
     let answer =
         contain(|| model::serve_as_follower(&view, descriptor, applied, wall_ms, &read.query, &mut counts));
-    host.allowance.spend(rows - view.left());
+    host.read_budget.spend(rows - view.left());
     Ok(match answer {
         Err(error) if error.is_would_block() => {
             let reading =

@@ -125,7 +125,7 @@ impl Hibernation {
         at: usize,
     ) -> Result<(), StoreError> {
         let replica = &mut shards[at];
-        let (shard, idle_ticks) = (replica.descriptor().shard, replica.count_rest());
+        let (shard, idle_ticks) = (replica.descriptor().shard, replica.count_undisturbed_tick());
         if let Some(offer) = self.sleepers.get(&shard) {
             if idle_ticks == 0 || host.ticks() > offer.since_tick + 2 * u64::from(host.options.election_ticks)
             {

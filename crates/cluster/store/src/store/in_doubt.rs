@@ -69,7 +69,7 @@ impl InDoubt {
                     batch,
                     commits: *decision == 1,
                 };
-                replica.take_sweep(host, times, Op::Finish(Box::new(finish)));
+                replica.take_background_write(host, times, Op::Finish(Box::new(finish)));
             }
         }
     }

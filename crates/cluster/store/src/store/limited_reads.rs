@@ -8,7 +8,7 @@ use crate::api::{ClientRequest, Deferred, RequestId};
 use crate::error::StoreError;
 use crate::io::Input;
 use crate::model;
-use crate::pending::routed::Room;
+use crate::pending::routed::AnswerLimit;
 use crate::time::Times;
 
 impl Store {
@@ -27,12 +27,12 @@ impl Store {
         if !model::may_be_limited(&request.body) {
             return self.handle(times, Input::Client(request));
         }
-        let room = Room::Bytes(bytes_max);
+        let room = AnswerLimit::Bytes(bytes_max);
         if let Some(request) = self
             .requests
             .arrive(&mut self.host, &self.shards, times, request, room)
         {
-            self.lead(times, request)?;
+            self.take_as_leader(times, request)?;
         }
         self.run_queues(times)
     }

@@ -34,29 +34,29 @@
 //! | `status`, `regions`, `under_replicated` | report to operators, routers and checks |
 
 mod apply;
-mod apply_line;
+mod apply_queue;
 mod coordinate;
 mod fast_path;
 mod follower_reads;
 mod hibernation;
 mod in_doubt;
 mod jobs;
-mod lead;
+mod leader_requests;
 mod limited_reads;
-mod listeners;
 mod log_gc;
 mod may_stop;
 mod open;
 mod parts;
 mod peers;
+mod pubsub;
 mod read_queue;
 mod regions;
 mod rounds;
 mod status;
-mod telling;
 mod tick;
 mod turn;
 mod under_replicated;
+mod worker_sync;
 mod workers;
 
 pub use may_stop::obstacles_to_stop;
@@ -92,13 +92,13 @@ use crate::replica::Replica;
 use crate::requests::Requests;
 use crate::shards::Shards;
 use crate::snapshots::Snapshots;
-use crate::store::apply_line::ApplyLine;
+use crate::store::apply_queue::ApplyQueue;
 use crate::store::follower_reads::FollowerReads;
 use crate::store::hibernation::Hibernation;
 use crate::store::in_doubt::InDoubt;
 use crate::store::parts::Parts;
 use crate::store::read_queue::ReadQueue;
-use crate::store::telling::Telling;
+use crate::store::worker_sync::WorkerSync;
 use crate::time::{SteadyClock, Times};
 use crate::users::UserCopy;
 use crate::workers::division::FIRST_WORKER;
@@ -120,9 +120,9 @@ pub struct Store {
     unknown_shards: UnknownShards,
     steady_clock: SteadyClock,
     survey: Survey,
-    telling: Telling,
+    worker_sync: WorkerSync,
     hibernation: Hibernation,
-    to_apply: ApplyLine,
+    to_apply: ApplyQueue,
     /// Vectors that the cores reuse.
     buffers: Buffers,
 }
@@ -443,7 +443,7 @@ impl Store {
     #[inline]
     pub fn begin_turn(&mut self) {
         self.to_apply.begin_turn();
-        self.host.allowance.renew();
+        self.host.read_budget.renew();
     }
 
     /// Whether entries wait for the next turn, so that the driver must not wait for input.

@@ -11,7 +11,7 @@ use super::Store;
 use super::follower_reads::FollowerReads;
 use super::hibernation::Hibernation;
 use super::in_doubt::InDoubt;
-use super::telling::Telling;
+use super::worker_sync::WorkerSync;
 use crate::control::Control;
 use crate::control::survey::Survey;
 use crate::error::StoreError;
@@ -129,7 +129,7 @@ impl Store {
                 unknown_shards: UnknownShards::default(),
                 steady_clock: SteadyClock::default(),
                 survey: Survey::default(),
-                telling: Telling::default(),
+                worker_sync: WorkerSync::default(),
                 hibernation: Hibernation::default(),
                 coordinator: Default::default(),
                 follower_reads: FollowerReads::default(),
@@ -266,7 +266,7 @@ impl Store {
             let next = Next::FinishCreation(descriptor.replica);
             self.host.durability.after_log(LogToken(1), shard, next);
         }
-        Ok(Replica::new(raft, descriptor, applied, sessions).beginning(stage, untrusted, forced))
+        Ok(Replica::new(raft, descriptor, applied, sessions).starting_in(stage, untrusted, forced))
     }
 
     /// Finishes the creation of a replica (P4) if the engine has it and the log has no records of it. Returns the log with

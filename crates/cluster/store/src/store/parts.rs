@@ -57,12 +57,12 @@ impl Parts<'_> {
             }
             _ => {}
         }
-        let rows = self.host.allowance.rows();
+        let rows = self.host.read_budget.rows();
         let (model, mut context) = self.lend(times, at);
         let view = Budgeted::new(context.engine, rows);
         let served = model.serve(&mut context, &view, read);
         let used = rows - view.left();
-        self.host.allowance.spend(used);
+        self.host.read_budget.spend(used);
         match served {
             Ok(Served::Reading(reading)) => self.run_reading(times, at, read, reading),
             Err(error) => self.host.fail_read(error),
@@ -79,10 +79,10 @@ impl Parts<'_> {
         read: &PendingRead,
         reading: Box<Reading>,
     ) -> Result<Served, EngineError> {
-        let rows = self.host.allowance.rows();
+        let rows = self.host.read_budget.rows();
         let view = Budgeted::new(reading.view(), rows);
         let found = reading.run(&view);
-        self.host.allowance.spend(rows - view.left());
+        self.host.read_budget.spend(rows - view.left());
         let kind = JobKind::after(&view);
         match found {
             Err(error) if error.is_would_block() => Ok(Served::Job(reading, kind)),
@@ -113,7 +113,7 @@ impl Parts<'_> {
 
     /// E9: answers a request once the subscribers' stores have all messages that its shard has published so far.
     #[inline]
-    pub(super) fn answer_behind_messages(
+    pub(super) fn answer_after_delivery(
         &mut self,
         shard: ShardId,
         waiter: Waiter,

@@ -99,7 +99,7 @@ impl Store {
         if self.users.ignores(from, times.mono_us) && !matches!(message, PeerMessage::Users(_)) {
             return Ok(());
         }
-        self.hand_on(times, from, message, |message| Note::Peer { from, message })
+        self.route_to_worker(times, from, message, |message| Note::Peer { from, message })
     }
 
     /// The number of the connection to a peer, if there is one. It is the same at all workers, and is never used again.
@@ -121,7 +121,7 @@ impl Store {
         if self.link(from) != Some(link) || !self.users.admits(sender, &message, times.mono_us) {
             return Ok(());
         }
-        self.hand_on(times, from, message, |message| Note::WorkerLink {
+        self.route_to_worker(times, from, message, |message| Note::WorkerLink {
             from,
             link,
             message,
@@ -129,7 +129,7 @@ impl Store {
     }
 
     #[inline]
-    fn hand_on(
+    fn route_to_worker(
         &mut self,
         times: Times,
         from: StoreId,
@@ -268,7 +268,7 @@ impl Store {
             session: request.session,
             request: None,
         };
-        self.lead(times, request)
+        self.take_as_leader(times, request)
     }
 
     /// Steps a message into the core of the replica that it is for.

@@ -23,7 +23,7 @@ use crate::model::rsm::CONTROLLER;
 use crate::model::{self, Found, Reading, Served};
 use crate::pending::deadlines::LONG_JOB_US;
 use crate::pending::jobs::{Awaited, JobKind, Wake};
-use crate::pending::waiters::{FollowerRead, Line, PendingRead, ReadPlace, Waiter};
+use crate::pending::waiters::{FollowerRead, PendingRead, ReadGroup, ReadPlace, Waiter};
 use crate::pending::waiting::{Interruption, Progress, Timeouts, Waiting};
 use crate::replica::Replica;
 use crate::time::Times;
@@ -114,8 +114,8 @@ impl ReadQueue {
 
     /// Takes a read that was just served. It gets a place in the queue if it needs a job or must follow one.
     pub(super) fn submit(&mut self, parts: &mut Parts<'_>, times: Times, mut reader: Reader, served: Served) {
-        let line = reader.line();
-        let follows_job = reader.is_in_order() && self.first_of(line).is_some();
+        let group = reader.group();
+        let follows_job = reader.is_in_order() && self.first_of(group).is_some();
         if !follows_job && !matches!(served, Served::Job(..)) {
             return self.proceed(parts, times, None, reader, served);
         }
@@ -123,7 +123,7 @@ impl ReadQueue {
             read.keep_time(times.wall_ms);
         }
         self.last_number += 1;
-        let place = (line, self.last_number);
+        let place = (group, self.last_number);
         self.proceed(parts, times, Some(place), reader, served);
         self.answer_in_order(parts, times, place);
     }
@@ -174,7 +174,7 @@ impl ReadQueue {
                     State::AwaitsWrite { index, tick },
                 )
             }
-            (Served::Behind(write), place, Reader::Leader(mut read, leadership), Some(at)) => {
+            (Served::AfterQueue(write), place, Reader::Leader(mut read, leadership), Some(at)) => {
                 let replica = &mut parts.shards[at];
                 read.has_awaited_write = true;
                 let Some(place) = place else {
@@ -182,7 +182,7 @@ impl ReadQueue {
                 };
                 // The read must keep its place here, so only the write that it needs goes to the sequencer.
                 if let Some(op) = write {
-                    replica.take_sweep(host, times, *op);
+                    replica.take_background_write(host, times, *op);
                 }
                 let (index, tick) = (replica.applied().index.next(), host.ticks() + 1);
                 (
@@ -191,7 +191,7 @@ impl ReadQueue {
                     State::AwaitsWrite { index, tick },
                 )
             }
-            (Served::ForSequencer | Served::After(..) | Served::Behind(_), place, reader, _) => {
+            (Served::ForSequencer | Served::After(..) | Served::AfterQueue(_), place, reader, _) => {
                 return self.proceed(parts, times, place, reader, Served::ELSEWHERE);
             }
             (Served::Job(..), None, ..) | (Served::Reading(_), ..) => {
@@ -362,12 +362,12 @@ impl ReadQueue {
         }
     }
 
-    fn first_of(&self, line: Line) -> Option<ReadPlace> {
-        self.after((line, 0)).next().map(|(place, _)| *place)
+    fn first_of(&self, group: ReadGroup) -> Option<ReadPlace> {
+        self.after((group, 0)).next().map(|(place, _)| *place)
     }
 
-    fn after(&self, (line, number): ReadPlace) -> impl Iterator<Item = (&ReadPlace, &(Reader, State))> {
-        self.reads.range((line, number + 1)..=(line, u64::MAX))
+    fn after(&self, (group, number): ReadPlace) -> impl Iterator<Item = (&ReadPlace, &(Reader, State))> {
+        self.reads.range((group, number + 1)..=(group, u64::MAX))
     }
 }
 
@@ -384,20 +384,20 @@ impl Leadership {
 impl Reader {
     /// The group within which answers keep their order. A forwarded read does not name its connection, so all reads
     /// that may be of one connection share a group.
-    fn line(&self) -> Line {
+    fn group(&self) -> ReadGroup {
         match self {
             Self::Leader(read, Leadership { shard, .. }) => {
                 match (&read.waiter, model::slot_of_query(&read.query)) {
-                    (Waiter::Client(ticket), _) => Line::OrderingQueue(ticket.ordering_queue),
+                    (Waiter::Client(ticket), _) => ReadGroup::OrderingQueue(ticket.ordering_queue),
                     (Waiter::Peer { store, .. }, Some(slot)) if *shard != CONTROLLER => {
-                        Line::Slot(*store, slot)
+                        ReadGroup::Slot(*store, slot)
                     }
-                    (Waiter::Peer { store, .. }, _) => Line::Shard(*store, *shard),
-                    (Waiter::Session(_) | Waiter::None | Waiter::SetBatch(_), _) => Line::None,
+                    (Waiter::Peer { store, .. }, _) => ReadGroup::Shard(*store, *shard),
+                    (Waiter::Session(_) | Waiter::None | Waiter::SetBatch(_), _) => ReadGroup::None,
                 }
             }
-            Self::Follower { read, .. } => Line::Following(read.worker, read.ordering_queue),
-            Self::Unrouted { .. } => Line::None,
+            Self::Follower { read, .. } => ReadGroup::Following(read.worker, read.ordering_queue),
+            Self::Unrouted { .. } => ReadGroup::None,
         }
     }
 
@@ -475,7 +475,7 @@ fn answer_at_leader(parts: &mut Parts<'_>, shard: ShardId, read: PendingRead, ou
         }
         // The removal of an expired key may have published an event.
         (outcome @ Outcome::Done(_), _) if read.has_awaited_write => {
-            parts.answer_behind_messages(shard, read.waiter, outcome, read.deadline_us);
+            parts.answer_after_delivery(shard, read.waiter, outcome, read.deadline_us);
         }
         (outcome, _) => parts.host.answer(read.waiter, outcome),
     }

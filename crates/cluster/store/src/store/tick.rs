@@ -22,7 +22,7 @@ const GC_TICKS: u64 = 4;
 impl Store {
     pub(super) fn tick(&mut self, times: Times) -> Result<(), StoreError> {
         self.host.process.begin_tick();
-        self.host.allowance.renew();
+        self.host.read_budget.renew();
         let now_ms = self.steady_clock.now_ms(times);
         self.hibernation
             .tick(&mut self.host, &mut self.shards, times, now_ms)?;

@@ -10,7 +10,7 @@ use quorate_raft::{Message, MessageBody, Ready, Role};
 use quorate_storage::ShardId;
 
 use super::Store;
-use super::listeners::progress;
+use super::pubsub::progress;
 use crate::error::StoreError;
 use crate::membership::split_checker::drop_split_plan;
 use crate::pending::waiting::{Interruption, Progress};
@@ -52,7 +52,7 @@ impl Store {
                 self.take_ready(times, at, ready.map_err(StoreError::raft(shard))?, &mut writes)?;
             }
             self.to_apply.offer(&mut self.shards[at]);
-            self.notice_role(times, at);
+            self.handle_role_change(times, at);
             if self.shards[at].has_blocked() {
                 self.shards[at]
                     .with_sequencer(&mut self.host, |sequencer, shard, host| {
@@ -81,7 +81,7 @@ impl Store {
                 .requests
                 .dispatch_waiting(&mut self.host, &self.shards, times)
             {
-                self.lead(times, request)?;
+                self.take_as_leader(times, request)?;
             }
             self.run_queues(times)?;
         }
@@ -232,7 +232,7 @@ impl Store {
     }
 
     /// Handles a change of a replica's leader or role.
-    fn notice_role(&mut self, times: Times, at: usize) {
+    fn handle_role_change(&mut self, times: Times, at: usize) {
         let replica = &mut self.shards[at];
         let (leader, role) = (replica.raft.leader(), replica.raft.role());
         let seen = replica.end_turn();
@@ -243,7 +243,7 @@ impl Store {
         }
         let is_elected = role == Role::Leader && seen.1 != Role::Leader;
         self.host.routes_changed();
-        self.seat_coordinator();
+        self.update_coordinator_role();
         if is_elected {
             self.shards.tell_non_members(&mut self.host, at);
             let (shard, term) = (self.shards[at].descriptor().shard, self.shards[at].raft.term());

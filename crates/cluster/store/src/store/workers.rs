@@ -33,10 +33,10 @@ impl Store {
                 replicas: self.control.replicas(),
                 is_atomic: self.control.is_atomic(),
             };
-            self.telling.condition(host, condition);
-            self.telling.replicas(host, &self.shards);
+            self.worker_sync.condition(host, condition);
+            self.worker_sync.replicas(host, &self.shards);
             if host.worker().is_first() {
-                self.telling.users(host, &self.users);
+                self.worker_sync.users(host, &self.users);
             }
         }
         self.host.team.mail()

@@ -109,7 +109,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "A3: a job does not find out which keys clients must drop",
         suite: "scenes",
         check: "what has changed is invalidated",
-        file: "crates/cluster/store/src/replica/beside.rs",
+        file: "crates/cluster/store/src/replica/apply_job.rs",
         original: "is_tracked: `true`,",
         replacement: "false",
     },

@@ -101,7 +101,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/model/coordinator/batch.rs",
         original: "self.phase = Phase::Deciding(written.clone()); return `None`;",
-        replacement: "{ self.members.iter_mut().zip(self.draft.outcomes()).for_each(|(member, outcome)| member.answer(outcome.clone(), out)); None }",
+        replacement: "{ self.members.iter_mut().zip(self.executor.outcomes()).for_each(|(member, outcome)| member.answer(outcome.clone(), out)); None }",
     },
     Mutant {
         area: "coordinator",

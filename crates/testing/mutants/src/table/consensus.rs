@@ -221,7 +221,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "a connection's requests take effect in order",
         file: "crates/cluster/store/src/store/turn.rs",
-        original: "``self.notice_role(times, at);",
+        original: "``self.handle_role_change(times, at);",
         replacement: "if self.shards[at].raft.role() != Role::Leader {
                 for read in self.shards[at].raft.reads_mut().take_all() {
                     let (mut parts, queue, _) = self.parts();
@@ -337,8 +337,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "a connection's requests take effect in order",
         file: "crates/cluster/store/src/requests/ordering_queues.rs",
-        original: "`routed.room = Room::Deferred;`",
-        replacement: "routed.room = Room::Deferred;
+        original: "`routed.room = AnswerLimit::Deferred;`",
+        replacement: "routed.room = AnswerLimit::Deferred;
             let ordering_queue = self.ordering_queues.get_mut(&ticket.ordering_queue).unwrap();
             if let Some(next) = ordering_queue.waiting.iter_mut().find(|next| next.order > routed.order) && ordering_queue.reads == 1 {
                 std::mem::swap(&mut next.order, &mut routed.order);

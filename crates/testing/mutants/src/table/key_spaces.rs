@@ -29,7 +29,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "S2: the new ordered shard has no answers",
         suite: "key-spaces",
         check: "assertion",
-        file: "crates/cluster/store/src/replica/dividing.rs",
+        file: "crates/cluster/store/src/replica/split.rs",
         original: "`sessions::copy(&mut txn, view, tables)?;`",
         replacement: "",
     },

@@ -30,7 +30,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "subscriptions end if messages are lost",
         file: "crates/cluster/store/src/model/redis/pubsub/listening.rs",
-        original: "check_gap(post, replica.shard, `replica.published`,",
+        original: "check_gap(io, replica.shard, `replica.published`,",
         replacement: "EntryMark::default()",
     },
     Mutant {
@@ -40,7 +40,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "subscriptions end if messages are lost",
         file: "crates/cluster/store/src/model/redis/pubsub.rs",
-        original: "check_gap(post, published.shard, `after`,",
+        original: "check_gap(io, published.shard, `after`,",
         replacement: "EntryMark::default()",
     },
     Mutant {

@@ -20,8 +20,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "an answer waits for the receipts of all workers",
         file: "crates/cluster/store/src/model/redis/pubsub/receipts.rs",
-        original: "`listener.workers.iter().min()`",
-        replacement: "listener.workers.iter().max()",
+        original: "`subscriber.workers.iter().min()`",
+        replacement: "subscriber.workers.iter().max()",
     },
     Mutant {
         area: "messages",
@@ -29,8 +29,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "E9: an answer from the session table does not wait for the messages that are sent again",
         suite: "batches",
         check: "a subscriber gets messages in the order of their commands",
-        file: "crates/cluster/store/src/store/lead.rs",
-        original: "`self.parts().0.answer_behind_messages(shard, write.waiter, outcome, write.deadline_us);`",
+        file: "crates/cluster/store/src/store/leader_requests.rs",
+        original: "`self.parts().0.answer_after_delivery(shard, write.waiter, outcome, write.deadline_us);`",
         replacement: "self.host.answer(write.waiter, outcome);",
     },
     Mutant {
@@ -40,7 +40,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "a subscriber holds up writers briefly",
         file: "crates/cluster/store/src/model/redis/pubsub/receipts.rs",
-        original: "if is_gone || `listener.late_ticks >= LATE_TICKS` {",
+        original: "if is_gone || `subscriber.late_ticks >= LATE_TICKS` {",
         replacement: "false",
     },
     Mutant {
@@ -70,7 +70,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "a subscriber gets messages in the order of their commands",
         file: "crates/cluster/store/src/model/redis/pubsub/listening.rs",
-        original: "`self.inbox.overdue(post, published.shard);`",
+        original: "`self.inbox.overdue(io, published.shard);`",
         replacement: "",
     },
     Mutant {
@@ -90,7 +90,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "a subscriber gets messages in the order of their commands",
         file: "crates/cluster/store/src/model/coordinator/participants.rs",
-        original: "`around.cluster_version >= Feature::MessageOrder.since()`",
+        original: "`env.cluster_version >= Feature::MessageOrder.since()`",
         replacement: "false",
     },
     Mutant {

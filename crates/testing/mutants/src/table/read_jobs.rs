@@ -30,8 +30,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "a cold read holds up only",
         file: "crates/cluster/store/src/store/read_queue.rs",
-        original: "&& `self.first_of(line).is_some()`",
-        replacement: "self.first_of(line).is_some() && !matches!(reader, Reader::Follower { .. })",
+        original: "&& `self.first_of(group).is_some()`",
+        replacement: "self.first_of(group).is_some() && !matches!(reader, Reader::Follower { .. })",
     },
     Mutant {
         area: "reads",
@@ -90,7 +90,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "nobody overtakes a wait",
         file: "crates/cluster/store/src/model/redis/waking.rs",
-        original: "if `waits.trial.is_under_way()`",
+        original: "if `waits.dry_run.is_under_way()`",
         replacement: "false",
     },
     Mutant {

@@ -12,9 +12,9 @@ use quorate_model_redis::cross_shard::{BatchExecutor, ClockReading, LocalTime, S
 use quorate_proto::{Answer, BatchId, CommandError, LockedSlots, Outcome, TimedLockedSlots, Work};
 
 use super::decisions::Decisions;
-use super::io::{Outbox, Surroundings};
+use super::io::{Environment, Outbox};
 use super::participants::Participants;
-use super::pass::{Pass, Passed};
+use super::pass::{Pass, PassResult};
 use super::queue::{Member, Queue};
 use super::read_ahead::ReadAhead;
 use crate::api::{ClientOutcome, Refusal};
@@ -50,7 +50,7 @@ pub(super) struct Batch {
     /// The transactions, in order. Those that the executor has completed come first.
     pub(super) members: Vec<Member>,
     /// Holds the fetched rows and the results so far. Moved into the pass while one runs.
-    pub(super) draft: Box<BatchExecutor>,
+    pub(super) executor: Box<BatchExecutor>,
     participants: Participants,
     phase: Phase,
     /// When the first pass began, by the monotonic clock.
@@ -65,7 +65,7 @@ pub(super) struct Batch {
 }
 
 enum Phase {
-    Holding,
+    Locking,
     Running {
         signals: Signals,
         /// Whether the pass had already missed a row at the last tick.
@@ -86,7 +86,7 @@ pub(super) enum End {
     /// A shard refused a lock or voted no, or Raft refused the decision.
     Refused,
     /// The shard with this slot did not answer in time.
-    Silent(u16),
+    Unresponsive(u16),
 }
 
 impl Batch {
@@ -94,9 +94,9 @@ impl Batch {
         let mut batch = Self {
             id,
             members,
-            draft: Box::default(),
+            executor: Box::default(),
             participants: Participants::new(id, now_us),
-            phase: Phase::Holding,
+            phase: Phase::Locking,
             began_us: None,
             asked_us: now_us,
             passes: 0,
@@ -117,13 +117,13 @@ impl Batch {
     /// Advances the batch until it must wait. Returns how it ended, if it has.
     pub(super) fn step(
         &mut self,
-        around: &Surroundings<'_>,
+        env: &Environment<'_>,
         (queue, decisions, ahead): (&mut Queue, &mut Decisions, &mut ReadAhead),
         out: &mut Outbox,
     ) -> Option<End> {
         loop {
             match &self.phase {
-                Phase::Deciding(_) if !around.has_applied_all => return None,
+                Phase::Deciding(_) if !env.has_applied_all => return None,
                 Phase::Deciding(written) if decisions.is_kept(self.id) => {
                     decisions.finish(self.id, written.clone(), out);
                     return Some(End::Committed);
@@ -134,7 +134,7 @@ impl Batch {
                 _ if self.has_lost_members() => return Some(End::Dropped),
                 Phase::Running { .. } => return None,
                 _ if !self.participants.have_answered() => return None,
-                Phase::Holding => self.go_on(around, queue, ahead, out),
+                Phase::Locking => self.go_on(env, queue, ahead, out),
                 Phase::Voting(written) if written.is_empty() => return Some(End::Committed),
                 Phase::Voting(written) => {
                     let publications = std::mem::take(&mut self.participants.left_to_decision);
@@ -149,33 +149,29 @@ impl Batch {
     /// Whether no client waits for the batch, or it contains the effects of a transaction that has already timed out.
     fn has_lost_members(&self) -> bool {
         self.members.iter().all(Member::is_answered)
-            || self.members[..self.draft.count()].iter().any(Member::is_answered)
+            || self.members[..self.executor.count()]
+                .iter()
+                .any(Member::is_answered)
     }
 
     /// Once all lock requests are answered: asks for votes, fetches more rows, or begins a pass.
-    fn go_on(
-        &mut self,
-        around: &Surroundings<'_>,
-        queue: &mut Queue,
-        ahead: &mut ReadAhead,
-        out: &mut Outbox,
-    ) {
-        let ran = self.draft.count();
+    fn go_on(&mut self, env: &Environment<'_>, queue: &mut Queue, ahead: &mut ReadAhead, out: &mut Outbox) {
+        let ran = self.executor.count();
         if self.members.get(ran).is_some_and(Member::is_answered) {
-            self.draft.refusal = None;
+            self.executor.refusal = None;
         }
         self.members.retain(|member| !member.is_answered());
         if ran == self.members.len() {
-            let written = self
-                .participants
-                .ask_for_votes(around, &self.draft, self.patience_ms(around), out);
+            let written =
+                self.participants
+                    .ask_for_votes(env, &self.executor, self.lock_timeout_ms(env), out);
             self.phase = Phase::Voting(written);
             return;
         }
-        let (all, pages) = (self.draft.fetched.bytes(), self.draft.fetched.page_bytes());
+        let (all, pages) = (self.executor.fetched.bytes(), self.executor.fetched.page_bytes());
         let is_too_large = all - pages > FETCHED_BYTES_MAX || pages > FETCHED_PAGE_BYTES_MAX;
         let is_long = self.passes >= SHARED_PASSES_MAX;
-        if self.draft.refusal.is_none() && (is_long || is_too_large) {
+        if self.executor.refusal.is_none() && (is_long || is_too_large) {
             let next = &mut self.members[ran];
             if ran > 0 || is_too_large && !std::mem::replace(&mut next.is_alone, true) {
                 return self.cut(ran, queue);
@@ -187,19 +183,19 @@ impl Batch {
                 self.refuse_next(TOO_MANY_PASSES);
             }
         }
-        self.asked_us = around.times.mono_us;
-        self.fetch(around, queue, ahead, out);
+        self.asked_us = env.times.mono_us;
+        self.fetch(env, queue, ahead, out);
         if !self.participants.have_answered() {
             return;
         }
         if let Some(need) = self.members[ran].needs.first() {
-            self.members[ran].waits_for = Some((around.shard_of)(need.slot()));
+            self.members[ran].waits_for = Some((env.shard_of)(need.slot()));
             self.cut(ran, queue);
         } else if std::mem::take(&mut self.is_open) {
             // The first locks had to wait for the previous batch, whose clients have sent new transactions by now.
-            queue.admit(around, &mut self.members, out);
+            queue.admit(env, &mut self.members, out);
         } else {
-            self.begin_pass(around, out);
+            self.begin_pass(env, out);
         }
     }
 
@@ -209,62 +205,64 @@ impl Batch {
     }
 
     fn refuse_next(&mut self, error: &'static str) {
-        self.draft.refusal = Some(error);
-        self.members[self.draft.count()].needs.clear();
+        self.executor.refusal = Some(error);
+        self.members[self.executor.count()].needs.clear();
     }
 
     /// Locks and fetches the rows that the transactions lack, except from unresponsive shards.
-    fn fetch(&mut self, around: &Surroundings<'_>, queue: &Queue, ahead: &mut ReadAhead, out: &mut Outbox) {
+    fn fetch(&mut self, env: &Environment<'_>, queue: &Queue, ahead: &mut ReadAhead, out: &mut Outbox) {
         for member in &mut self.members {
-            member.divide_needs(around);
-            member.needs.retain_mut(|need| self.draft.fetched.lacks(need));
+            member.divide_needs(env);
+            member.needs.retain_mut(|need| self.executor.fetched.lacks(need));
         }
         let needs = self.members.iter().flat_map(|member| &member.needs);
-        let patience_ms = self.patience_ms(around);
-        for (shard, mut hold) in self.participants.holds_for(around, needs) {
-            if hold.lock_token.is_some() || !queue.is_silent(around, shard) {
+        let lock_timeout_ms = self.lock_timeout_ms(env);
+        for (shard, mut lock) in self.participants.lock_requests(env, needs) {
+            if lock.lock_token.is_some() || !queue.is_unresponsive(env, shard) {
                 if let Work::Moment { view, .. } = *self.members[0].transaction.work() {
-                    (hold.opens_view, hold.listing) = (view == 0, (view > 0).then_some(view));
+                    (lock.opens_view, lock.listing) = (view == 0, (view > 0).then_some(view));
                 }
-                ahead.add_to(&mut hold);
-                self.participants.hold(hold, patience_ms, out);
+                ahead.add_to(&mut lock);
+                self.participants.lock(lock, lock_timeout_ms, out);
             }
         }
     }
 
     /// How long a shard may take to answer a `LockSlots`.
-    fn patience_ms(&self, around: &Surroundings<'_>) -> u32 {
+    fn lock_timeout_ms(&self, env: &Environment<'_>) -> u32 {
         let failures = self.members.iter().map(|member| member.failures).max();
         let keys: usize = self
             .members
             .iter()
             .map(|member| member.transaction.work().keys().count())
             .sum();
-        let first_ms = (around.election_us / 2_000) as u32 + (keys / KEYS_PER_MS).min(KEYS_MS_MAX) as u32;
+        let first_ms = (env.election_us / 2_000) as u32 + (keys / KEYS_PER_MS).min(KEYS_MS_MAX) as u32;
         first_ms.max(1) << failures.unwrap_or(0).min(DOUBLINGS_MAX)
     }
 
     /// Begins a pass, unless the clock of a shard must be read again first.
-    fn begin_pass(&mut self, around: &Surroundings<'_>, out: &mut Outbox) {
-        let Times { mono_us, wall_ms } = around.times;
-        let unconfirmed = self.draft.choose_times(LocalTime { mono_us, wall_ms });
+    fn begin_pass(&mut self, env: &Environment<'_>, out: &mut Outbox) {
+        let Times { mono_us, wall_ms } = env.times;
+        let unconfirmed = self.executor.choose_times(LocalTime { mono_us, wall_ms });
         if !unconfirmed.is_empty() {
-            let patience_ms = self.patience_ms(around);
-            return self.participants.ask_for_clocks(&unconfirmed, patience_ms, out);
+            let lock_timeout_ms = self.lock_timeout_ms(env);
+            return self
+                .participants
+                .ask_for_clocks(&unconfirmed, lock_timeout_ms, out);
         }
         self.began_us.get_or_insert(mono_us);
-        let (signals, left) = (Signals::default(), &self.members[self.draft.count()..]);
+        let (signals, left) = (Signals::default(), &self.members[self.executor.count()..]);
         out.output.passes.push(Pass {
             batch: self.id,
             transactions: left
                 .iter()
                 .map(|member| Arc::clone(&member.transaction))
                 .collect(),
-            draft: std::mem::take(&mut self.draft),
+            executor: std::mem::take(&mut self.executor),
             wall_ms,
-            key_events: around.pubsub.key_events(),
-            audience: Arc::clone(around.pubsub.audience()),
-            cluster_version: around.cluster_version,
+            key_events: env.pubsub.key_events(),
+            audience: Arc::clone(env.pubsub.audience()),
+            cluster_version: env.cluster_version,
             signals: signals.clone(),
         });
         self.passes += 1;
@@ -274,15 +272,15 @@ impl Batch {
         };
     }
 
-    pub(super) fn passed(&mut self, passed: Passed, now_us: u64, queue: &mut Queue) {
+    pub(super) fn passed(&mut self, passed: PassResult, now_us: u64, queue: &mut Queue) {
         assert!(
             matches!(self.phase, Phase::Running { .. }),
             "{:?} has one pass at a time",
             self.id
         );
-        (self.draft, self.phase) = (passed.draft, Phase::Holding);
-        let ran = self.draft.count();
-        if self.draft.is_full || self.is_killed || self.has_run_for(RUNNING_US_MAX, now_us) {
+        (self.executor, self.phase) = (passed.executor, Phase::Locking);
+        let ran = self.executor.count();
+        if self.executor.is_full || self.is_killed || self.has_run_for(RUNNING_US_MAX, now_us) {
             self.cut(ran + passed.missed.len(), queue);
         }
         let needs = std::iter::repeat_n(Vec::new(), ran).chain(passed.missed);
@@ -299,7 +297,7 @@ impl Batch {
     /// Handles the response to a `LockSlots` for `slots`. `None` means all slots of the shard.
     pub(super) fn held(&mut self, times: Times, slot: u16, slots: Option<&[u16]>, outcome: &ClientOutcome) {
         let ClientOutcome::Done(answer) = outcome else {
-            return self.fail(End::Silent(slot));
+            return self.fail(End::Unresponsive(slot));
         };
         if *answer == Answer::Error(CommandError::Internal) {
             // O4: the shard cannot tell which transaction's rows made it panic, so each is retried in a batch of its
@@ -323,7 +321,7 @@ impl Batch {
             asked_us,
             answered_us: times.mono_us,
         };
-        self.draft.fetched.add(slots, held, clock);
+        self.executor.fetched.add(slots, held, clock);
     }
 
     /// Handles a vote: the response to a Prepare or a Release.
@@ -335,14 +333,14 @@ impl Batch {
                 for (member, _) in self
                     .members
                     .iter_mut()
-                    .zip(self.draft.needs_space(slots))
+                    .zip(self.executor.needs_space(slots))
                     .filter(|(_, needs)| *needs)
                 {
                     member.answer(Outcome::DiskFull, out);
                 }
                 self.fail(End::Refused);
             }
-            _ => self.fail(End::Silent(slot)),
+            _ => self.fail(End::Unresponsive(slot)),
         }
     }
 
@@ -369,7 +367,7 @@ impl Batch {
 
     /// Between two passes, refuses the next transaction if it has a script. Returns whether it did.
     fn kill_next(&mut self) -> bool {
-        let next = self.members.get(self.draft.count());
+        let next = self.members.get(self.executor.count());
         let has_script = next.is_some_and(|next| next.transaction.has_script());
         if has_script {
             self.refuse_next(KILLED);
@@ -383,7 +381,7 @@ impl Batch {
         }
     }
 
-    pub(super) fn tick(&mut self, around: &Surroundings<'_>, out: &mut Outbox) {
+    pub(super) fn tick(&mut self, env: &Environment<'_>, out: &mut Outbox) {
         if self.is_deciding() {
             return;
         }
@@ -393,21 +391,21 @@ impl Batch {
         {
             self.stop_pass();
         }
-        self.participants.tick(around.times.mono_us, out);
+        self.participants.tick(env.times.mono_us, out);
     }
 
     /// Replies to the clients of a committed batch. No result leaves the batch anywhere else (C11).
     pub(super) fn reply(mut self, out: &mut Outbox) {
         assert_eq!(
             self.members.len(),
-            self.draft.count(),
+            self.executor.count(),
             "{:?} commits what has run",
             self.id
         );
         out.output.committed += 1;
         out.output.transactions += self.members.len() as u64;
-        out.output.key_counts += self.draft.key_counts();
-        for (member, outcome) in self.members.iter_mut().zip(self.draft.outcomes()) {
+        out.output.key_counts += self.executor.key_counts();
+        for (member, outcome) in self.members.iter_mut().zip(self.executor.outcomes()) {
             member.answer(outcome.clone(), out);
         }
     }

@@ -19,7 +19,7 @@ use crate::time::Times;
 pub(super) const BACKGROUND_MS: u32 = 1_000;
 
 /// What the coordinator needs to know about its store and replica during a step.
-pub(crate) struct Surroundings<'a> {
+pub(crate) struct Environment<'a> {
     pub(crate) times: Times,
     pub(crate) timeouts: Timeouts,
     pub(crate) election_us: u64,

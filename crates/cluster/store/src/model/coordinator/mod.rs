@@ -42,8 +42,8 @@ use quorate_storage::engine::EngineError;
 
 use self::batch::{Batch, End};
 use self::decisions::Decisions;
-use self::io::{Outbox, Output, Purpose, Surroundings};
-use self::pass::Passed;
+use self::io::{Environment, Outbox, Output, Purpose};
+use self::pass::PassResult;
 use self::queue::{Member, Queue};
 use self::read_ahead::ReadAhead;
 use crate::api::{ClientOutcome, RequestId};
@@ -169,8 +169,8 @@ impl Coordinator {
                 batch.held(times, slot, slots.as_deref(), outcome);
             }
             (Purpose::Vote(id), Some(batch)) if batch.id == id => batch.voted(slot, outcome, &mut self.out),
-            (Purpose::Probe(shard), _) if is_ok => _ = self.queue.silent.remove(&shard),
-            (Purpose::Probe(shard), _) => _ = self.queue.silent.insert(shard, Some(slot)),
+            (Purpose::Probe(shard), _) if is_ok => _ = self.queue.unresponsive.remove(&shard),
+            (Purpose::Probe(shard), _) => _ = self.queue.unresponsive.insert(shard, Some(slot)),
             (Purpose::Commit(id), _) if is_ok => return self.decisions.shard_finished(id, slot),
             (Purpose::Commit(id), _) => return self.decisions.shard_failed(id, slot),
             (Purpose::LockSlots(..) | Purpose::Vote(_) | Purpose::Notice, _) => return,
@@ -178,7 +178,7 @@ impl Coordinator {
         self.is_due = true;
     }
 
-    pub(crate) fn passed(&mut self, passed: Passed, now_us: u64) {
+    pub(crate) fn passed(&mut self, passed: PassResult, now_us: u64) {
         if let Some(batch) = self.batch.as_mut().filter(|batch| batch.id == passed.batch) {
             batch.passed(passed, now_us, &mut self.queue);
             self.is_due = true;
@@ -191,8 +191,8 @@ impl Coordinator {
     }
 
     /// Advances the current batch, and begins further ones, until something must be waited for.
-    pub(crate) fn step(&mut self, around: &Surroundings<'_>) {
-        if around.has_applied_all {
+    pub(crate) fn step(&mut self, env: &Environment<'_>) {
+        if env.has_applied_all {
             self.decisions.catch_up();
         }
         let has_ticked = std::mem::take(&mut self.has_ticked);
@@ -200,19 +200,19 @@ impl Coordinator {
             self.is_paused = false;
             self.decisions.tick(&mut self.out);
             if let Some(batch) = &mut self.batch {
-                batch.tick(around, &mut self.out);
+                batch.tick(env, &mut self.out);
             }
         }
-        while let Some(mut batch) = self.batch.take().or_else(|| self.begin(around)) {
+        while let Some(mut batch) = self.batch.take().or_else(|| self.begin(env)) {
             let parts = (&mut self.queue, &mut self.decisions, &mut self.ahead);
-            let Some(end) = batch.step(around, parts, &mut self.out) else {
+            let Some(end) = batch.step(env, parts, &mut self.out) else {
                 self.batch = Some(batch);
                 break;
             };
-            self.end(around, batch, end);
+            self.end(env, batch, end);
         }
         if has_ticked {
-            self.queue.tick(around, &mut self.out);
+            self.queue.tick(env, &mut self.out);
             // While a decision is in flight, nothing else is proposed: the batch would have to wait for that entry too.
             if !self.batch.as_ref().is_some_and(Batch::is_deciding) {
                 self.decisions.propose(None, Vec::new(), &mut self.out);
@@ -220,11 +220,11 @@ impl Coordinator {
         }
     }
 
-    fn begin(&mut self, around: &Surroundings<'_>) -> Option<Batch> {
-        let may_begin = self.decisions.are_loaded && !self.is_paused && !around.is_handing_over;
+    fn begin(&mut self, env: &Environment<'_>) -> Option<Batch> {
+        let may_begin = self.decisions.are_loaded && !self.is_paused && !env.is_handing_over;
         let (coordinator, term) = self.leads.filter(|_| may_begin)?;
         let mut members = Vec::new();
-        self.queue.admit(around, &mut members, &mut self.out);
+        self.queue.admit(env, &mut members, &mut self.out);
         members.first()?;
         self.batches += 1;
         let id = BatchId {
@@ -232,18 +232,18 @@ impl Coordinator {
             term,
             number: self.batches,
         };
-        Some(Batch::new(id, members, around.times.mono_us))
+        Some(Batch::new(id, members, env.times.mono_us))
     }
 
-    fn end(&mut self, around: &Surroundings<'_>, batch: Batch, end: End) {
+    fn end(&mut self, env: &Environment<'_>, batch: Batch, end: End) {
         if end == End::Committed {
-            self.ahead.learn(&batch.draft);
+            self.ahead.learn(&batch.executor);
             return batch.reply(&mut self.out);
         }
-        if let End::Silent(slot) = end {
+        if let End::Unresponsive(slot) = end {
             self.queue
-                .silent
-                .entry((around.shard_of)(slot))
+                .unresponsive
+                .entry((env.shard_of)(slot))
                 .or_insert(Some(slot));
         }
         let mut members = batch.abort(&mut self.out);

@@ -11,10 +11,10 @@ use quorate_proto::{
 use quorate_request::Address;
 use quorate_storage::ShardId;
 
-use super::io::{BACKGROUND_MS, Outbox, Purpose, Surroundings};
+use super::io::{BACKGROUND_MS, Environment, Outbox, Purpose};
 
 /// The approximate size limit of one `LockSlots`. The rest is requested once it is answered.
-const HOLD_BYTES_MAX: usize = 512 << 10;
+const LOCK_REQUEST_BYTES_MAX: usize = 512 << 10;
 
 /// The interval at which locks are renewed.
 const RENEWAL_US: u64 = LockSlots::SILENCE_US_MAX / 4;
@@ -58,59 +58,59 @@ impl Participants {
 
     /// Groups `needs` into one `LockSlots` for each shard. If the store's routes are stale, the response shows which
     /// slots still need another request.
-    pub(super) fn holds_for<'n>(
+    pub(super) fn lock_requests<'n>(
         &self,
-        around: &Surroundings<'_>,
+        env: &Environment<'_>,
         needs: impl Iterator<Item = &'n Need>,
     ) -> Vec<(ShardId, LockSlots)> {
-        let mut holds = BTreeMap::new();
+        let mut locks = BTreeMap::new();
         for need in needs {
             let slot = need.slot();
             let lock_token = self.of(slot).map(|(_, lock_token)| *lock_token);
-            let shard = lock_token.map_or_else(|| (around.shard_of)(slot), |lock_token| lock_token.shard);
-            let (hold, bytes) = holds.entry((shard, lock_token.is_some())).or_insert_with(|| {
+            let shard = lock_token.map_or_else(|| (env.shard_of)(slot), |lock_token| lock_token.shard);
+            let (lock, bytes) = locks.entry((shard, lock_token.is_some())).or_insert_with(|| {
                 (
                     LockSlots::new(Address::from_slot(slot), self.batch, lock_token),
                     0,
                 )
             });
-            if *bytes < HOLD_BYTES_MAX {
-                *bytes += need.add_to(hold);
+            if *bytes < LOCK_REQUEST_BYTES_MAX {
+                *bytes += need.add_to(lock);
             }
         }
-        let tidy = |((shard, _), (mut hold, _)): ((ShardId, bool), (LockSlots, usize))| {
-            hold.slots.sort_unstable();
-            hold.slots.dedup();
-            hold.rows.sort_unstable();
-            hold.rows.dedup();
+        let tidy = |((shard, _), (mut lock, _)): ((ShardId, bool), (LockSlots, usize))| {
+            lock.slots.sort_unstable();
+            lock.slots.dedup();
+            lock.rows.sort_unstable();
+            lock.rows.dedup();
             let mut seen = BTreeSet::new();
-            hold.ranges
+            lock.ranges
                 .retain(|range| seen.insert((range.start.clone(), range.end.clone(), range.is_descending)));
-            (shard, hold)
+            (shard, lock)
         };
-        holds.into_iter().map(tidy).collect()
+        locks.into_iter().map(tidy).collect()
     }
 
-    pub(super) fn hold(&mut self, mut hold: LockSlots, patience_ms: u32, out: &mut Outbox) {
-        self.silence_us = self.silence_us.max(2_000 * u64::from(patience_ms));
-        hold.silence_us_max = self.silence_us;
-        let (slot, slots) = (hold.at.slot(), (!hold.is_whole).then(|| hold.slots.clone()));
+    pub(super) fn lock(&mut self, mut lock: LockSlots, lock_timeout_ms: u32, out: &mut Outbox) {
+        self.silence_us = self.silence_us.max(2_000 * u64::from(lock_timeout_ms));
+        lock.silence_us_max = self.silence_us;
+        let (slot, slots) = (lock.at.slot(), (!lock.is_whole).then(|| lock.slots.clone()));
         self.awaited.insert(slot);
         out.ask(
             slot,
-            ForwardBody::Read(Query::LockSlots(Box::new(hold))),
-            patience_ms,
+            ForwardBody::Read(Query::LockSlots(Box::new(lock))),
+            lock_timeout_ms,
             Purpose::LockSlots(self.batch, slots),
         );
     }
 
     /// Reads the clock of each slot's shard, by sending it an empty `LockSlots`.
-    pub(super) fn ask_for_clocks(&mut self, slots: &[u16], patience_ms: u32, out: &mut Outbox) {
+    pub(super) fn ask_for_clocks(&mut self, slots: &[u16], lock_timeout_ms: u32, out: &mut Outbox) {
         for slot in slots {
             let lock_token = self.of(*slot).map(|(_, lock_token)| *lock_token);
-            self.hold(
+            self.lock(
                 LockSlots::new(Address::from_slot(*slot), self.batch, lock_token),
-                patience_ms,
+                lock_timeout_ms,
                 out,
             );
         }
@@ -140,11 +140,11 @@ impl Participants {
     /// Keeps the locks from timing out. A lost lock is detected when its shard votes.
     fn renew(&self, out: &mut Outbox) {
         for (slot, (_, lock_token)) in &self.held {
-            let mut hold = LockSlots::new(Address::from_slot(*slot), self.batch, Some(*lock_token));
-            hold.silence_us_max = self.silence_us;
+            let mut lock = LockSlots::new(Address::from_slot(*slot), self.batch, Some(*lock_token));
+            lock.silence_us_max = self.silence_us;
             out.ask(
                 *slot,
-                ForwardBody::Read(Query::LockSlots(Box::new(hold))),
+                ForwardBody::Read(Query::LockSlots(Box::new(lock))),
                 BACKGROUND_MS,
                 Purpose::Notice,
             );
@@ -155,9 +155,9 @@ impl Participants {
     /// of each written shard.
     pub(super) fn ask_for_votes(
         &mut self,
-        around: &Surroundings<'_>,
-        draft: &BatchExecutor,
-        patience_ms: u32,
+        env: &Environment<'_>,
+        executor: &BatchExecutor,
+        lock_timeout_ms: u32,
         out: &mut Outbox,
     ) -> Vec<u16> {
         let batch = self.batch;
@@ -165,8 +165,8 @@ impl Participants {
             self.have_answered(),
             "C4: {batch:?} lets go of a slot before it holds all"
         );
-        let sending_ms = (draft.bytes() / BYTES_PER_MS) as u32;
-        let timeout_ms = 2 * patience_ms + sending_ms;
+        let sending_ms = (executor.bytes() / BYTES_PER_MS) as u32;
+        let timeout_ms = 2 * lock_timeout_ms + sending_ms;
         if u64::from(sending_ms) * 1_000 > RENEWAL_US {
             // Renew now, because later renewals would queue behind the large Prepare.
             self.silence_us += u64::from(sending_ms) * 1_000;
@@ -175,17 +175,17 @@ impl Participants {
         // E8: the keys that a script has read are reported by their own shard, so that the report precedes their later
         // changes.
         let is_left = |publication: &Publication| {
-            around.cluster_version >= Feature::MessageOrder.since()
+            env.cluster_version >= Feature::MessageOrder.since()
                 && !matches!(publication, Publication::Read { .. })
         };
-        self.left_to_decision = draft
+        self.left_to_decision = executor
             .publications()
             .filter(|sent| is_left(sent))
             .cloned()
             .collect();
         let (mut written, mut only_read) = (Vec::new(), Vec::new());
         for (slots, lock_token) in self.held.values() {
-            if let Some(mut prepare) = draft.prepare(slots, batch, *lock_token) {
+            if let Some(mut prepare) = executor.prepare(slots, batch, *lock_token) {
                 prepare.publications.retain(|sent| !is_left(sent));
                 out.ask(
                     slots.start,

@@ -14,7 +14,7 @@ use crate::model::redis::audience::Audience;
 
 pub(crate) struct Pass {
     pub(super) batch: BatchId,
-    pub(super) draft: Box<BatchExecutor>,
+    pub(super) executor: Box<BatchExecutor>,
     /// The transactions that have not completed yet.
     pub(super) transactions: Vec<Arc<Transaction>>,
     pub(super) wall_ms: u64,
@@ -25,17 +25,19 @@ pub(crate) struct Pass {
 }
 
 #[derive(Debug)]
-pub(crate) struct Passed {
+pub(crate) struct PassResult {
     pub(crate) batch: BatchId,
-    pub(super) draft: Box<BatchExecutor>,
+    pub(super) executor: Box<BatchExecutor>,
     /// The rows that each attempted transaction missed: see [`BatchExecutor::pass`].
     pub(super) missed: Vec<Vec<Need>>,
     pub(crate) panics: Vec<EngineError>,
 }
 
 impl Pass {
-    pub(crate) fn run(self, runner: &mut dyn Runner) -> Passed {
-        let Self { batch, mut draft, .. } = self;
+    pub(crate) fn run(self, runner: &mut dyn Runner) -> PassResult {
+        let Self {
+            batch, mut executor, ..
+        } = self;
         let setting = Setting {
             spaces: Space::default().into(),
             time: EntryTime {
@@ -47,11 +49,11 @@ impl Pass {
             receivers: &|channel, is_sharded| self.audience.receivers(channel, is_sharded),
             counts: &RefCell::default(),
         };
-        let missed = draft.pass(&self.transactions, setting, &self.signals, runner);
-        let panics = std::mem::take(&mut draft.panics);
-        Passed {
+        let missed = executor.pass(&self.transactions, setting, &self.signals, runner);
+        let panics = std::mem::take(&mut executor.panics);
+        PassResult {
             batch,
-            draft,
+            executor,
             missed,
             panics,
         }

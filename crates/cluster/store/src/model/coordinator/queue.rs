@@ -11,7 +11,7 @@ use quorate_model_redis::cross_shard::{Need, Transaction};
 use quorate_proto::{CrossShard, ForwardBody, Outcome, Query, Session, Work};
 use quorate_storage::{ShardId, StoreId};
 
-use super::io::{BACKGROUND_MS, Outbox, Purpose, Surroundings};
+use super::io::{BACKGROUND_MS, Environment, Outbox, Purpose};
 use crate::pending::waiters::Waiter;
 use crate::pending::waiting::{Interruption, Progress, Timeouts};
 
@@ -45,7 +45,7 @@ pub(crate) struct Member {
 
 impl Member {
     pub(crate) fn new(
-        across: CrossShard,
+        cross_shard: CrossShard,
         session: Option<Session>,
         waiter: Waiter,
         (since_us, deadline_us): (u64, u64),
@@ -57,10 +57,10 @@ impl Member {
             None
         };
         Self {
-            is_alone: matches!(across.work, Work::Moment { .. }),
-            transaction: Arc::new(Transaction::new(across.work, session)),
+            is_alone: matches!(cross_shard.work, Work::Moment { .. }),
+            transaction: Arc::new(Transaction::new(cross_shard.work, session)),
             waiter: Some(waiter),
-            origin: (store, across.stream),
+            origin: (store, cross_shard.stream),
             since_us,
             deadline_us,
             bytes_max,
@@ -84,16 +84,16 @@ impl Member {
     }
 
     /// Splits needs that span several shards at the shard borders, so that all shards are asked in parallel.
-    pub(super) fn divide_needs(&mut self, around: &Surroundings<'_>) {
+    pub(super) fn divide_needs(&mut self, env: &Environment<'_>) {
         let is_wide = |need: &mut Need| matches!(need, Need::Shards(_));
         for need in Vec::from_iter(self.needs.extract_if(.., is_wide)) {
             let Need::Shards(Range { mut start, end }) = need else {
                 continue;
             };
             while start < end {
-                let shard = (around.shard_of)(start);
+                let shard = (env.shard_of)(start);
                 let border = (start..end)
-                    .find(|slot| (around.shard_of)(*slot) != shard)
+                    .find(|slot| (env.shard_of)(*slot) != shard)
                     .unwrap_or(end);
                 self.needs.push(Need::Shards(start..border));
                 start = border;
@@ -126,16 +126,16 @@ pub(super) struct Queue {
     pub(super) waiting: VecDeque<Member>,
     /// The shards that did not answer in time, each with a slot by which to probe it. `None` while a probe is in
     /// flight.
-    pub(super) silent: BTreeMap<ShardId, Option<u16>>,
+    pub(super) unresponsive: BTreeMap<ShardId, Option<u16>>,
 }
 
 impl Queue {
-    pub(super) fn is_silent(&self, around: &Surroundings<'_>, shard: ShardId) -> bool {
-        self.silent.contains_key(&shard) || (around.outage)(shard, 0).is_some()
+    pub(super) fn is_unresponsive(&self, env: &Environment<'_>, shard: ShardId) -> bool {
+        self.unresponsive.contains_key(&shard) || (env.outage)(shard, 0).is_some()
     }
 
     /// Moves the transactions that can run now to a batch.
-    pub(super) fn admit(&mut self, around: &Surroundings<'_>, members: &mut Vec<Member>, out: &mut Outbox) {
+    pub(super) fn admit(&mut self, env: &Environment<'_>, members: &mut Vec<Member>, out: &mut Outbox) {
         let mut identities =
             BTreeSet::from_iter(members.iter().filter_map(|member| member.transaction.identity()));
         let (mut aside, mut blocked, mut needs) = (Vec::new(), BTreeSet::new(), 0);
@@ -146,10 +146,10 @@ impl Queue {
         {
             let may_run = !blocked.contains(&next.origin)
                 && (!next.is_alone || members.is_empty())
-                && self.has_its_shards(around, &mut next)
+                && self.has_its_shards(env, &mut next)
                 // C10: a retry of a write in this batch waits for a later batch, which finds the recorded answer.
                 && next.transaction.identity().is_none_or(|identity| identities.insert(identity));
-            if may_run && around.timeouts.expires_soon(next.since_us, next.deadline_us) {
+            if may_run && env.timeouts.expires_soon(next.since_us, next.deadline_us) {
                 // Admission control: if it timed out in the batch, all transactions of the batch would have to run again.
                 next.time_out(out);
             } else if may_run {
@@ -163,16 +163,16 @@ impl Queue {
         self.put_back(aside);
     }
 
-    fn has_its_shards(&self, around: &Surroundings<'_>, member: &mut Member) -> bool {
+    fn has_its_shards(&self, env: &Environment<'_>, member: &mut Member) -> bool {
         if !member
             .waits_for
-            .is_some_and(|shard| self.is_silent(around, shard))
+            .is_some_and(|shard| self.is_unresponsive(env, shard))
         {
             member.needs = member.transaction.needs();
-            member.divide_needs(around);
-            let mut shards = Vec::from_iter(member.needs.iter().map(|need| (around.shard_of)(need.slot())));
+            member.divide_needs(env);
+            let mut shards = Vec::from_iter(member.needs.iter().map(|need| (env.shard_of)(need.slot())));
             shards.dedup();
-            member.waits_for = shards.into_iter().find(|shard| self.is_silent(around, *shard));
+            member.waits_for = shards.into_iter().find(|shard| self.is_unresponsive(env, *shard));
         }
         member.waits_for.is_none()
     }
@@ -185,18 +185,18 @@ impl Queue {
     }
 
     /// Refuses the transactions whose shard has had no leader for too long, and probes the unresponsive shards.
-    pub(super) fn tick(&mut self, around: &Surroundings<'_>, out: &mut Outbox) {
+    pub(super) fn tick(&mut self, env: &Environment<'_>, out: &mut Outbox) {
         self.waiting.retain_mut(|member| {
             if member
                 .waits_for
-                .and_then(|shard| (around.outage)(shard, member.since_us))
+                .and_then(|shard| (env.outage)(shard, member.since_us))
                 == Some(true)
             {
                 member.time_out(out);
             }
             !member.is_answered()
         });
-        for (shard, slot) in &mut self.silent {
+        for (shard, slot) in &mut self.unresponsive {
             if let Some(slot) = slot.take() {
                 out.ask(
                     slot,

@@ -15,11 +15,11 @@ const ROWS_MAX: u32 = 256;
 pub(super) struct ReadAhead(BTreeMap<u16, Vec<RowRange>>);
 
 impl ReadAhead {
-    pub(super) fn learn(&mut self, draft: &BatchExecutor) {
+    pub(super) fn learn(&mut self, executor: &BatchExecutor) {
         if self.0.len() >= SLOTS_MAX {
             self.0.clear();
         }
-        for (slot, read) in draft.reads().take(SLOTS_MAX) {
+        for (slot, read) in executor.reads().take(SLOTS_MAX) {
             let ranges = self.0.entry(slot).or_default();
             if ranges.len() < RANGES_PER_SLOT_MAX && read.start.len() + read.end.len() <= BOUNDS_BYTES_MAX {
                 let limit = 2 * (read.limit.min(ROWS_MAX) + 4);
@@ -32,8 +32,8 @@ impl ReadAhead {
     }
 
     /// Adds the remembered ranges to a request and forgets them. `learn` adds them again if they are still read.
-    pub(super) fn add_to(&mut self, hold: &mut LockSlots) {
-        hold.ranges
-            .extend(hold.slots.iter().filter_map(|slot| self.0.remove(slot)).flatten());
+    pub(super) fn add_to(&mut self, lock: &mut LockSlots) {
+        lock.ranges
+            .extend(lock.slots.iter().filter_map(|slot| self.0.remove(slot)).flatten());
     }
 }

@@ -175,7 +175,7 @@ impl Redis {
                 .min(kv::earliest_deadline(changes.rows).unwrap_or(0));
         }
         self.expiry.frontiers.note(changes.rows);
-        self.sequencer.looks.note(changes);
+        self.sequencer.optimistic_reads.note(changes);
         if !self.sequencer.watches.is_empty() {
             self.sequencer
                 .watches

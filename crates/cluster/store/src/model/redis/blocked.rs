@@ -15,7 +15,7 @@ use quorate_proto::{
 use crate::api::{ClientOutcome, Refusal};
 
 /// The longest that a leader keeps one `Wait`. This bounds how long it keeps those of clients that are gone.
-const HOLD_MS: u64 = 10_000;
+const LONG_POLL_MS: u64 = 10_000;
 
 /// What the driver is to do next.
 #[derive(Clone, Debug)]
@@ -64,7 +64,7 @@ pub struct Blocked {
 /// The timeout for a long poll that a leader should answer by `until_us` at the latest.
 #[must_use]
 pub fn hold_timeout_ms(until_us: u64, now_us: u64) -> u32 {
-    until_us.saturating_sub(now_us).div_ceil(1000).min(HOLD_MS) as u32 + Wait::GRACE_MS
+    until_us.saturating_sub(now_us).div_ceil(1000).min(LONG_POLL_MS) as u32 + Wait::GRACE_MS
 }
 
 /// Whether a long poll was refused only because the leader has changed. Such refusals come at most once per tick, so

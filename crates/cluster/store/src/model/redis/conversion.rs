@@ -8,7 +8,7 @@ use quorate_proto::{Feature, Op};
 use quorate_raft::Index;
 use quorate_storage::engine::EngineError;
 
-use super::participant::holds::SlotLocks;
+use super::participant::locks::SlotLocks;
 use crate::model::context::{ShardState, Tick};
 use crate::pending::search::{Search, Searcher};
 
@@ -26,7 +26,7 @@ impl Conversion {
     pub(super) fn next(
         &mut self,
         generations: &mut Generations,
-        holds: &SlotLocks,
+        locks: &SlotLocks,
         searcher: &mut impl Searcher,
         shard: &ShardState<'_>,
         tick: Tick,
@@ -48,7 +48,7 @@ impl Conversion {
             return Ok(Vec::new());
         };
         self.has_ended = ops.is_empty();
-        ops.retain(|op| !quorate_model_redis::slot_of_op(op).is_some_and(|slot| holds.is_stalled(slot)));
+        ops.retain(|op| !quorate_model_redis::slot_of_op(op).is_some_and(|slot| locks.is_stalled(slot)));
         self.proposed_until = Index(shard.last_taken().0 + ops.len() as u64);
         Ok(ops)
     }

@@ -46,12 +46,12 @@ use quorate_storage::{ShardId, StoreId};
 
 use self::inbox::{REMEMBERED_TIMEOUTS, Sending};
 use self::key_feed::Report;
-pub(crate) use self::listening::Here;
 use self::listening::Listening;
+pub(crate) use self::listening::WorkerState;
 use self::receipts::Receipts;
 use self::sending::{send, send_to_all, tell_workers};
 use super::audience::Audience;
-use crate::model::post::Post;
+use crate::model::worker_io::WorkerIo;
 use crate::pending::waiters::{PendingRead, Waiter};
 use crate::records::descriptor::{Applied, FIRST, damaged};
 use crate::time::Times;
@@ -95,14 +95,14 @@ pub(crate) struct Link {
 
 impl Link {
     /// Builds the newest kind of message that the store `to` understands. `to` may be this store.
-    fn message_for(self, post: &impl Post, to: StoreId) -> PubSubMessage {
+    fn message_for(self, io: &impl WorkerIo, to: StoreId) -> PubSubMessage {
         let Self {
             after,
             published,
             sent_in,
             awaited,
         } = self;
-        if post.is_in_force(Feature::MessageOrder) {
+        if io.is_in_force(Feature::MessageOrder) {
             let is_awaited = awaited.contains(&to);
             PubSubMessage::Ordered {
                 after,
@@ -110,22 +110,22 @@ impl Link {
                 sent_in,
                 is_awaited,
             }
-        } else if to == post.id() || post.peer_knows(to, Feature::Probes) {
+        } else if to == io.id() || io.peer_knows(to, Feature::Probes) {
             PubSubMessage::Chained { after, published }
         } else {
             PubSubMessage::Published(published)
         }
     }
 
-    fn send(self, post: &mut impl Post, to: StoreId) {
-        let message = self.message_for(post, to);
-        send(post, to, message);
+    fn send(self, io: &mut impl WorkerIo, to: StoreId) {
+        let message = self.message_for(io, to);
+        send(io, to, message);
     }
 }
 
 /// The role of the replica that has applied an entry, which determines whether it sends the entry's messages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Duty {
+pub(crate) enum SenderRole {
     Leader,
     /// The replica does not lead any more, but proposed this entry or a later one and still owes the answer.
     FormerLeader,
@@ -136,7 +136,7 @@ pub(crate) enum Duty {
 #[derive(Default)]
 pub(crate) struct Outbox {
     /// The messages of each entry.
-    pub(in crate::model) published: Vec<(Link, Duty)>,
+    pub(in crate::model) published: Vec<(Link, SenderRole)>,
     /// The term of the newest write that waits for its entry, at the replica whose notes are being taken.
     pub(crate) proposed_in: Term,
     /// The keys that leaders have changed, while any client tracks keys.
@@ -155,10 +155,10 @@ impl Outbox {
         entry: EntryMark,
         publications: Vec<Publication>,
     ) {
-        let duty = match raft.role() {
-            Role::Leader => Duty::Leader,
-            _ if entry.term <= self.proposed_in => Duty::FormerLeader,
-            _ => Duty::Follower,
+        let role = match raft.role() {
+            Role::Leader => SenderRole::Leader,
+            _ if entry.term <= self.proposed_in => SenderRole::FormerLeader,
+            _ => SenderRole::Follower,
         };
         let link = Link {
             after: std::mem::replace(last, entry),
@@ -173,7 +173,7 @@ impl Outbox {
             sent_in: raft.term(),
             awaited: Vec::new(),
         };
-        self.published.push((link, duty));
+        self.published.push((link, role));
     }
 
     /// Adds the keys that a command has changed; `None` stands for all.
@@ -231,7 +231,7 @@ impl PubSub {
     /// A client of this node sets `notify-keyspace-events`.
     pub(crate) fn set_key_events(
         &mut self,
-        post: &mut impl Post,
+        io: &mut impl WorkerIo,
         times: Times,
         events: KeyEvents,
     ) -> Result<(), EngineError> {
@@ -240,76 +240,80 @@ impl PubSub {
             set_ms,
             flags: events.0,
         };
-        tell_workers(post, &PubSubMessage::KeyEvents(setting));
-        self.adopt(post, setting)
+        tell_workers(io, &PubSubMessage::KeyEvents(setting));
+        self.adopt(io, setting)
     }
 
     /// Adopts a setting if it is newer, and gossips it, since its sender may not reach every store.
-    fn adopt(&mut self, post: &mut impl Post, setting: KeyEventsSetting) -> Result<(), EngineError> {
+    fn adopt(&mut self, io: &mut impl WorkerIo, setting: KeyEventsSetting) -> Result<(), EngineError> {
         if setting <= self.setting {
             return Ok(());
         }
         self.setting = setting;
-        if !post.is_first() {
+        if !io.is_first() {
             return Ok(());
         }
         let row = [&setting.set_ms.to_le_bytes()[..], &setting.flags.to_le_bytes()].concat();
-        post.keep(Bytes::from_static(ROW), row.into())?;
-        send_to_all(post, &PubSubMessage::KeyEvents(setting));
+        io.keep(Bytes::from_static(ROW), row.into())?;
+        send_to_all(io, &PubSubMessage::KeyEvents(setting));
         Ok(())
     }
 
     /// Records that `now` clients of this worker subscribe to a topic.
-    pub(crate) fn subscribed(&mut self, post: &mut impl Post, here: &Here<'_>, topic: Topic, now: u32) {
-        let before = self.listening.subscribed(post, &topic, now);
-        if post.has_other_workers() {
-            post.tell_subscribers(topic.clone(), before, now);
+    pub(crate) fn subscribed(
+        &mut self,
+        io: &mut impl WorkerIo,
+        local: &WorkerState<'_>,
+        topic: Topic,
+        now: u32,
+    ) {
+        let before = self.listening.subscribed(io, &topic, now);
+        if io.has_other_workers() {
+            io.tell_subscribers(topic.clone(), before, now);
         }
-        self.count_changed(post, topic, before, now);
-        self.listening.count_topic(post, here, before, now);
+        self.count_changed(io, topic, before, now);
+        self.listening.count_topic(io, local, before, now);
     }
 
     /// Records that a worker of this store has gone from `before` to `now` subscribers of a topic.
-    pub(crate) fn count_changed(&mut self, post: &mut impl Post, topic: Topic, before: u32, now: u32) {
-        let count = self.audience.count(post.id(), &topic) - before + now;
-        Arc::make_mut(&mut self.audience).set(post.id(), &topic, count);
-        if post.is_first() {
-            send_to_all(post, &PubSubMessage::Subscribers { topic, count });
+    pub(crate) fn count_changed(&mut self, io: &mut impl WorkerIo, topic: Topic, before: u32, now: u32) {
+        let count = self.audience.count(io.id(), &topic) - before + now;
+        Arc::make_mut(&mut self.audience).set(io.id(), &topic, count);
+        if io.is_first() {
+            send_to_all(io, &PubSubMessage::Subscribers { topic, count });
         }
     }
 
     pub(crate) fn message(
         &mut self,
-        post: &mut impl Post,
-        here: &Here<'_>,
+        io: &mut impl WorkerIo,
+        local: &WorkerState<'_>,
         from: StoreId,
         message: PubSubMessage,
     ) -> Result<(), EngineError> {
-        let (now_us, timeout_us) = (here.now_us, post.election_timeout_us());
+        let (now_us, timeout_us) = (local.now_us, io.election_timeout_us());
         match message {
             PubSubMessage::Published(published) => {
                 self.listening
-                    .check_unchained(post, published.shard, (published.term, published.index));
-                self.deliver(post, now_us, published, None);
+                    .check_unchained(io, published.shard, (published.term, published.index));
+                self.deliver(io, now_us, published, None);
             }
             PubSubMessage::Subscribers { topic, count } => {
                 Arc::make_mut(&mut self.audience).set(from, &topic, count)
             }
-            PubSubMessage::KeyEvents(setting) => self.adopt(post, setting)?,
-            PubSubMessage::Chained { after, published } => {
-                self.take_link(post, now_us, after, published, None)
-            }
+            PubSubMessage::KeyEvents(setting) => self.adopt(io, setting)?,
+            PubSubMessage::Chained { after, published } => self.take_link(io, now_us, after, published, None),
             PubSubMessage::Ordered {
                 after,
                 published,
                 sent_in: term,
                 is_awaited,
             } => {
-                self.take_link(post, now_us, after, published, Some(Sending { term, is_awaited }));
+                self.take_link(io, now_us, after, published, Some(Sending { term, is_awaited }));
             }
             PubSubMessage::ReceiptRequest(request) => {
-                if let Some(receipt) = self.receipt_for(post, &request) {
-                    post.send_back(
+                if let Some(receipt) = self.receipt_for(io, &request) {
+                    io.send_back(
                         from,
                         PeerMessage::PubSub(Box::new(PubSubMessage::Receipt(receipt))),
                     );
@@ -317,83 +321,88 @@ impl PubSub {
             }
             PubSubMessage::Receipt(receipt) => self.receipts.received(from, &receipt, now_us, timeout_us),
             PubSubMessage::Probe(probe) => {
-                let grants_lease = post.is_in_force(Feature::MessageOrder)
+                let grants_lease = io.is_in_force(Feature::MessageOrder)
                     && self.receipts.grants_lease(from, now_us, timeout_us);
-                self.listening.take_probe(post, here, from, probe, grants_lease);
+                self.listening.take_probe(io, local, from, probe, grants_lease);
             }
-            PubSubMessage::Echo(echo) => self.listening.take_echo(post, from, &echo, false),
-            PubSubMessage::EchoWithLease(echo) => self.listening.take_echo(post, from, &echo, true),
-            PubSubMessage::Handover(progress) => self.listening.take_progress(post, &progress),
+            PubSubMessage::Echo(echo) => self.listening.take_echo(io, from, &echo, false),
+            PubSubMessage::EchoWithLease(echo) => self.listening.take_echo(io, from, &echo, true),
+            PubSubMessage::Handover(progress) => self.listening.take_progress(io, &progress),
             PubSubMessage::Changed {
                 worker,
                 number,
                 entries,
             } => self
                 .listening
-                .take_changed(post, here, (from, worker), number, entries),
+                .take_changed(io, local, (from, worker), number, entries),
         }
         Ok(())
     }
 
     /// Sends a newly connected store what it may have missed. `leads` says whether this store leads a shard.
-    pub(crate) fn peer_up(&mut self, post: &mut impl Post, store: StoreId, leads: impl Fn(ShardId) -> bool) {
-        self.listening.peer_up(post, store);
+    pub(crate) fn peer_up(
+        &mut self,
+        io: &mut impl WorkerIo,
+        store: StoreId,
+        leads: impl Fn(ShardId) -> bool,
+    ) {
+        self.listening.peer_up(io, store);
         self.receipts.peer_up(store);
-        if post.is_first() {
-            for (topic, count) in self.audience.of(post.id()) {
-                send(post, store, PubSubMessage::Subscribers { topic, count });
+        if io.is_first() {
+            for (topic, count) in self.audience.of(io.id()) {
+                send(io, store, PubSubMessage::Subscribers { topic, count });
             }
             if self.setting != KeyEventsSetting::default() {
-                send(post, store, PubSubMessage::KeyEvents(self.setting));
+                send(io, store, PubSubMessage::KeyEvents(self.setting));
             }
         }
         for link in self.late(leads) {
-            link.send(post, store);
+            link.send(io, store);
         }
     }
 
-    pub(crate) fn peer_down(&mut self, post: &mut impl Post, store: StoreId) {
-        self.listening.peer_down(post, store);
+    pub(crate) fn peer_down(&mut self, io: &mut impl WorkerIo, store: StoreId) {
+        self.listening.peer_down(io, store);
         let mut absent = Audience::default();
         for (topic, count) in self.audience.of(store) {
             Arc::make_mut(&mut self.audience).set(store, &topic, 0);
             absent.set(store, &topic, count);
         }
-        if !absent.is_empty() && post.is_in_force(Feature::MessageOrder) {
+        if !absent.is_empty() && io.is_in_force(Feature::MessageOrder) {
             self.absent.push((None, absent));
-            self.receipts.listener_down(store);
+            self.receipts.subscriber_down(store);
         }
     }
 
     /// Announces a leader's progress before it transfers leadership.
-    pub(crate) fn hand_over(&mut self, post: &mut impl Post, progress: ShardProgress) {
+    pub(crate) fn hand_over(&mut self, io: &mut impl WorkerIo, progress: ShardProgress) {
         if !self.audience.is_empty() {
-            self.listening.announce(post, progress);
+            self.listening.announce(io, progress);
         }
     }
 
     /// Resends a shard's recent messages when a local replica becomes its leader (E2). Only the first call in a term
     /// has an effect.
-    pub(crate) fn elected(&mut self, post: &mut impl Post, now_us: u64, shard: ShardId, term: Term) {
+    pub(crate) fn elected(&mut self, io: &mut impl WorkerIo, now_us: u64, shard: ShardId, term: Term) {
         if self.led.insert(shard, term) == Some(term) {
             return;
         }
         let mut tail = std::mem::take(&mut self.tail);
         for (_, link) in tail.iter_mut().filter(|(_, link)| link.published.shard == shard) {
             (link.sent_in, link.published.is_late) = (term, true);
-            self.spread(post, now_us, link, Duty::Leader);
+            self.spread(io, now_us, link, SenderRole::Leader);
         }
         self.tail = tail;
-        self.ask_for_receipts(post, now_us);
+        self.ask_for_receipts(io, now_us);
     }
 
     /// Handles an applied entry that publishes: sends its messages if this replica must, and keeps them for resending.
-    pub(crate) fn applied(&mut self, post: &mut impl Post, now_us: u64, mut link: Link, duty: Duty) {
-        if duty == Duty::Leader || duty == Duty::FormerLeader && self.keeps_order(post) {
-            self.spread(post, now_us, &mut link, duty);
+    pub(crate) fn applied(&mut self, io: &mut impl WorkerIo, now_us: u64, mut link: Link, role: SenderRole) {
+        if role == SenderRole::Leader || role == SenderRole::FormerLeader && self.keeps_order(io) {
+            self.spread(io, now_us, &mut link, role);
         }
         if let [Publication::Overdue(store)] = link.published.publications[..]
-            && duty == Duty::Leader
+            && role == SenderRole::Leader
             && link.published.term == link.sent_in
         {
             self.receipts.logged(link.published.shard, link.sent_in, store);
@@ -426,51 +435,57 @@ impl PubSub {
         .collect()
     }
 
-    fn spread(&mut self, post: &mut impl Post, now_us: u64, link: &mut Link, duty: Duty) {
+    fn spread(&mut self, io: &mut impl WorkerIo, now_us: u64, link: &mut Link, role: SenderRole) {
         link.awaited.clear();
-        if self.keeps_order(post) {
+        if self.keeps_order(io) {
             let published = &link.published;
-            let stores = self.listeners_of(&published.publications);
+            let stores = self.subscriber_stores(&published.publications);
             link.awaited
                 .extend(stores.iter().filter(|store| !self.receipts.is_overdue(**store)));
-            let led = (duty == Duty::Leader).then_some(link.sent_in);
+            let led = (role == SenderRole::Leader).then_some(link.sent_in);
             self.receipts
                 .sent(published.shard, (published.term, published.index), led, stores);
         }
-        for to in post.peers() {
-            link.clone().send(post, to);
+        for to in io.peers() {
+            link.clone().send(io, to);
         }
-        if post.has_other_workers() {
-            let message = link.clone().message_for(post, post.id());
-            tell_workers(post, &message);
+        if io.has_other_workers() {
+            let message = link.clone().message_for(io, io.id());
+            tell_workers(io, &message);
         }
         // This worker gets the messages before any answer is sent, even if the rest of its store is overdue.
-        let sending = post.is_in_force(Feature::MessageOrder).then_some(Sending {
+        let sending = io.is_in_force(Feature::MessageOrder).then_some(Sending {
             term: link.sent_in,
             is_awaited: true,
         });
-        self.take_link(post, now_us, link.after, link.published.clone(), sending);
+        self.take_link(io, now_us, link.after, link.published.clone(), sending);
     }
 
     fn take_link(
         &mut self,
-        post: &mut impl Post,
+        io: &mut impl WorkerIo,
         now_us: u64,
         after: EntryMark,
         published: Published,
         sending: Option<Sending>,
     ) {
         self.listening
-            .check_gap(post, published.shard, after, (published.term, published.index));
-        self.deliver(post, now_us, published, sending);
+            .check_gap(io, published.shard, after, (published.term, published.index));
+        self.deliver(io, now_us, published, sending);
     }
 
     /// Passes a shard's messages on in log order, dropping duplicates (E3).
-    fn deliver(&mut self, post: &mut impl Post, now_us: u64, published: Published, sending: Option<Sending>) {
+    fn deliver(
+        &mut self,
+        io: &mut impl WorkerIo,
+        now_us: u64,
+        published: Published,
+        sending: Option<Sending>,
+    ) {
         let last = self.delivered.entry(published.shard).or_default();
         if *last < (published.term, published.index) {
             *last = (published.term, published.index);
-            self.listening.take_entry(post, now_us, published, sending);
+            self.listening.take_entry(io, now_us, published, sending);
         }
     }
 }
@@ -478,8 +493,8 @@ impl PubSub {
 /// Receipts (E9).
 impl PubSub {
     /// Whether answers wait for receipts. Without subscribers they do not.
-    pub(crate) fn keeps_order(&self, post: &impl Post) -> bool {
-        !(self.audience.is_empty() && self.absent.is_empty()) && post.is_in_force(Feature::MessageOrder)
+    pub(crate) fn keeps_order(&self, io: &impl WorkerIo) -> bool {
+        !(self.audience.is_empty() && self.absent.is_empty()) && io.is_in_force(Feature::MessageOrder)
     }
 
     /// Whether the store must probe, propose or answer for publish/subscribe.
@@ -489,7 +504,7 @@ impl PubSub {
     }
 
     /// The stores that may have subscribers for one of these publications.
-    fn listeners_of(&self, publications: &[Publication]) -> BTreeSet<StoreId> {
+    fn subscriber_stores(&self, publications: &[Publication]) -> BTreeSet<StoreId> {
         let mut found = BTreeSet::new();
         let absent = self.absent.iter().map(|(_, audience)| audience);
         for audience in absent.chain([&*self.audience]) {
@@ -499,25 +514,25 @@ impl PubSub {
     }
 
     /// Sends the receipt requests that are due. Each travels after the messages that it asks about.
-    pub(crate) fn ask_for_receipts(&mut self, post: &mut impl Post, now_us: u64) {
-        for (store, request) in self.receipts.take_requests(post.place().0, now_us) {
-            if store != post.id() {
-                send(post, store, PubSubMessage::ReceiptRequest(request));
+    pub(crate) fn ask_for_receipts(&mut self, io: &mut impl WorkerIo, now_us: u64) {
+        for (store, request) in self.receipts.take_requests(io.place().0, now_us) {
+            if store != io.id() {
+                send(io, store, PubSubMessage::ReceiptRequest(request));
                 continue;
             }
-            if let Some(receipt) = self.receipt_for(post, &request) {
+            if let Some(receipt) = self.receipt_for(io, &request) {
                 self.receipts
-                    .received(store, &receipt, now_us, post.election_timeout_us());
+                    .received(store, &receipt, now_us, io.election_timeout_us());
             }
-            tell_workers(post, &PubSubMessage::ReceiptRequest(request));
+            tell_workers(io, &PubSubMessage::ReceiptRequest(request));
         }
     }
 
     /// The receipt for a request. `None` if this worker has subscribers and lacks one of the entries, which could still
     /// arrive after a newer message.
-    fn receipt_for(&self, post: &impl Post, request: &ReceiptRequest) -> Option<Receipt> {
+    fn receipt_for(&self, io: &impl WorkerIo, request: &ReceiptRequest) -> Option<Receipt> {
         let has = |(shard, entry): &(ShardId, (Term, Index))| self.delivered.get(shard) >= Some(entry);
-        let (worker, workers) = post.place();
+        let (worker, workers) = io.place();
         (!self.listening.has_subscribers() || request.entries.iter().all(has)).then_some(Receipt {
             asker: request.worker,
             sent_us: request.sent_us,
@@ -526,15 +541,15 @@ impl PubSub {
         })
     }
 
-    pub(crate) fn tick(&mut self, post: &mut impl Post, here: &Here<'_>) {
-        let (now_us, timeout_us) = (here.now_us, post.election_timeout_us());
-        self.listening.tick(post, here);
+    pub(crate) fn tick(&mut self, io: &mut impl WorkerIo, local: &WorkerState<'_>) {
+        let (now_us, timeout_us) = (local.now_us, io.election_timeout_us());
+        self.listening.tick(io, local);
         // Subscribers of a disconnected store are remembered twice as long as that store relies on.
         let kept_us = 2 * REMEMBERED_TIMEOUTS * timeout_us;
         self.absent
             .retain_mut(|(since_us, _)| *since_us.get_or_insert(now_us) + kept_us > now_us);
-        let is_connected = |store| store == post.id() || post.peer_knows(store, Feature::MessageOrder);
+        let is_connected = |store| store == io.id() || io.peer_knows(store, Feature::MessageOrder);
         self.receipts.tick(now_us, timeout_us, is_connected);
-        self.ask_for_receipts(post, now_us);
+        self.ask_for_receipts(io, now_us);
     }
 }

@@ -19,7 +19,7 @@ use crate::time::Times;
 pub(crate) struct Running {
     pub(super) number: u64,
     /// The end of the log when the round's snapshot was taken.
-    pub(super) behind: (Term, Index),
+    pub(super) log_end: (Term, Index),
     pub(super) began: Times,
     pub(super) is_killed: Arc<AtomicBool>,
     pub(super) writes: Vec<QueuedWrite>,

@@ -59,18 +59,22 @@ impl Redis {
                 return Ok(listings.page(engine, (spaces, time), part, page, now_us));
             }
             Query::Backup(query) => return Ok(serve_backup(context, time, query)),
-            Query::LockSlots(ref hold) => {
-                return Ok(self.sequencer.serve_hold(
+            Query::LockSlots(ref lock) => {
+                return Ok(self.sequencer.serve_lock(
                     context,
                     time,
-                    hold,
+                    lock,
                     read.deadline_us,
                     &self.generations,
                 ));
             }
-            Query::OptimisticRead(ref look) => return Ok(self.serve_look(context, time, read, look)),
-            Query::ValidateRead(ref look) => {
-                return Ok(Served::answer(self.sequencer.looks.second(shard, look)));
+            Query::OptimisticRead(ref request) => {
+                return Ok(self.serve_optimistic_read(context, time, read, request));
+            }
+            Query::ValidateRead(ref request) => {
+                return Ok(Served::answer(
+                    self.sequencer.optimistic_reads.validate(shard, request),
+                ));
             }
             Query::Run(_) | Query::RunIn(_) => {
                 if let Some(part) = contain(|| kv::part(view, spaces, time, &read.query, None))? {
@@ -176,26 +180,30 @@ impl Redis {
                 let part = (*number, shard.descriptor.shard, shard.raft.term());
                 context.services.listings.page_read(part, page, answer)
             }
-            (Step::Next(answer), Query::LockSlots(hold), _) => self.sequencer.fetched(context, hold, answer),
+            (Step::Next(answer), Query::LockSlots(lock), _) => self.sequencer.fetched(context, lock, answer),
             (_, query, _) => unreachable!("{query:?} has no such step"),
         })
     }
 
     #[inline(never)]
-    fn serve_look(
+    fn serve_optimistic_read(
         &mut self,
         context: &Context<'_>,
         time: ReadTime,
         read: &PendingRead,
-        look: &OptimisticRead,
+        request: &OptimisticRead,
     ) -> Served {
         let shard = &context.shard;
         // A single-slot read that came before the lock may return the state before the batch. An optimistic read must
         // not, since it could combine that state with later writes to other slots.
         if self.sequencer.locks.is_ahead_of(&read.query, shard.applied.index) {
-            return Served::Behind(None);
+            return Served::AfterQueue(None);
         }
-        Served::Reading(self.sequencer.looks.first(context.engine, shard, time, look))
+        Served::Reading(
+            self.sequencer
+                .optimistic_reads
+                .read(context.engine, shard, time, request),
+        )
     }
 
     /// T2: the key has expired by the wall clock and still exists. It is removed through the log, so that no later read can
@@ -205,7 +213,7 @@ impl Redis {
         let applied = shard.applied.index;
         // X2, C1: a script or a batch may have found the key alive.
         if self.sequencer.queue.running.is_some() || self.sequencer.locks.is_ahead_of(query, applied) {
-            return Served::Behind(Some(Box::new(kv::removal_of(expired.0, expired.1))));
+            return Served::AfterQueue(Some(Box::new(kv::removal_of(expired.0, expired.1))));
         }
         if !shard.serves() {
             return Served::ELSEWHERE;

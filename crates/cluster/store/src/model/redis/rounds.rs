@@ -52,7 +52,7 @@ impl Sequencer {
         searcher: &mut impl Searcher,
         shard: &ShardState<'_>,
     ) -> Result<(), EngineError> {
-        self.inherit_holds(searcher, shard)?;
+        self.inherit_locks(searcher, shard)?;
         self.queue_due_pops();
         Ok(())
     }
@@ -89,7 +89,7 @@ impl Sequencer {
                 shard.applied.index == shard.last_taken() && shard.raft.transferring_to().is_none();
             return is_ready.then_some(Released::Round);
         }
-        if !self.can_judge(shard, &first.op) {
+        if !self.can_check_watches(shard, &first.op) {
             return None;
         }
         let mut queued = self.queue.writes.pop_front()?;
@@ -97,7 +97,7 @@ impl Sequencer {
             return Some(Released::Moved(queued));
         }
         self.own_watches(shard).judge(&mut queued.op);
-        Some(self.let_go(shard, queued))
+        Some(self.release_write(shard, queued))
     }
 
     /// Returns the work for the driver, after [`Released::Round`]. No other round of this process may have the `number`.
@@ -134,7 +134,7 @@ impl Sequencer {
         };
         self.queue.running = Some(Running {
             number: round.number,
-            behind: (shard.raft.term(), shard.last_taken()),
+            log_end: (shard.raft.term(), shard.last_taken()),
             began: times,
             is_killed: Arc::clone(&round.is_killed),
             writes,
@@ -153,7 +153,7 @@ impl Sequencer {
             return Ok(None);
         };
         // X2: if the term or the log has changed, the scripts have seen a stale state, and must run again.
-        let is_valid = shard.serves() && round.behind == (shard.raft.term(), shard.last_taken());
+        let is_valid = shard.serves() && round.log_end == (shard.raft.term(), shard.last_taken());
         let effects = if is_valid { rounded.effects? } else { Vec::new() };
         // X3: the entries have the time that the scripts have seen.
         let mut proposals = Proposals {

@@ -24,8 +24,8 @@ use quorate_raft::Term;
 use quorate_storage::engine::EngineError;
 
 use super::chains::BrokenChains;
-use super::participant::holds::SlotLocks;
-use super::participant::looks::Looks;
+use super::participant::locks::SlotLocks;
+use super::participant::optimistic_reads::OptimisticReads;
 use super::queue::Queue;
 use super::waits::Waits;
 use crate::model::context::ShardState;
@@ -39,7 +39,7 @@ pub(crate) struct Sequencer {
     pub(super) queue: Queue,
     pub(super) broken_chains: BrokenChains,
     pub(super) waits: Waits,
-    pub(super) looks: Looks,
+    pub(super) optimistic_reads: OptimisticReads,
     pub(super) watches: Watches,
     /// The term in which this replica led when `watches` was created.
     pub(super) watches_term: Option<Term>,
@@ -72,7 +72,7 @@ impl Sequencer {
     pub(crate) fn intercepts_write(&self, term: Term, op: &Op) -> bool {
         !self.locks.is_open(term)
             || matches!(op, Op::Prepare(_) | Op::Finish(_) | Op::Split(_))
-            || !self.waits.promises.is_empty()
+            || !self.waits.reservations.is_empty()
             || self.queue.is_busy()
             || scripted(op).is_some()
             || !op.watched().is_empty()
@@ -95,7 +95,7 @@ impl Sequencer {
     /// Whether [`Sequencer::release`] may have something.
     #[inline]
     pub(crate) fn may_release(&self) -> bool {
-        !self.queue.is_empty() || !self.waits.promises.is_empty()
+        !self.queue.is_empty() || !self.waits.reservations.is_empty()
     }
 
     /// Whether it has nothing that needs ticks, so that the shard may hibernate (Z1).
@@ -106,9 +106,9 @@ impl Sequencer {
     /// Ends the locks, reservations and requests whose time is over.
     pub(crate) fn tick(&mut self, shard: &ShardState<'_>, times: Times, timeouts: Timeouts) {
         self.tick_locks(shard, timeouts);
-        self.looks.tick();
+        self.optimistic_reads.tick();
         let mut expired = self.locks.queue.take(|request| request.has_expired(timeouts));
-        expired.extend(self.waits.promises.take_expired(timeouts).map(Waiting::Write));
+        expired.extend(self.waits.reservations.take_expired(timeouts).map(Waiting::Write));
         expired.extend(self.queue.take_expired(timeouts));
         for waiter in self.waits.tick(times) {
             self.output.answer(waiter, Answer::Nil);
@@ -122,7 +122,7 @@ impl Sequencer {
         let output = &mut self.output;
         if cause != Interruption::Split {
             output.interrupt(self.queue.take_all(), cause);
-            output.interrupt(self.waits.promises.take_all().map(Waiting::Write), cause);
+            output.interrupt(self.waits.reservations.take_all().map(Waiting::Write), cause);
             output.interrupt(self.locks.take_all(), cause);
         }
         output.interrupt(self.waits.take_all().map(Waiting::Read), cause);

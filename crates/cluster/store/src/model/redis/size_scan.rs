@@ -133,7 +133,7 @@ pub(crate) enum Cursor {
     #[default]
     First,
     /// After this engine key.
-    Behind(Vec<u8>),
+    After(Vec<u8>),
     /// At the first pair of this slot.
     Slot(u16),
 }
@@ -167,7 +167,7 @@ impl SizeScan {
         let (mut start, end) = self.part.range(&spaces);
         match &self.cursor {
             Cursor::First => {}
-            Cursor::Behind(key) => {
+            Cursor::After(key) => {
                 start.clone_from(key);
                 start.push(0); // the least key behind it
             }
@@ -219,7 +219,7 @@ impl SizeScan {
                 let every = (end_slot.saturating_sub(slot) / SAMPLES).max(1);
                 Cursor::Slot(slot.saturating_add(*self.stride.get_or_insert(every)))
             } else {
-                Cursor::Behind(key.to_vec())
+                Cursor::After(key.to_vec())
             };
             return Ok(false);
         }
@@ -276,7 +276,7 @@ mod tests {
         for slices in 1.. {
             let from = match &scan.cursor {
                 Cursor::First => 0,
-                Cursor::Behind(key) => all.partition_point(|(of, _)| of[..] <= key[..]),
+                Cursor::After(key) => all.partition_point(|(of, _)| of[..] <= key[..]),
                 Cursor::Slot(slot) => all.partition_point(|(of, _)| kv::slot_of_data_key(of) < Some(*slot)),
             };
             let pairs = all[from..].iter().cloned().map(Ok::<_, Infallible>);

@@ -17,8 +17,8 @@ use quorate_proto::Wait;
 use quorate_raft::Index;
 use quorate_storage::StoreId;
 
-use super::promises::{Line, Promise, Promises, lines_of};
-use super::trial::{Tried, Turn, Untried};
+use super::dry_run::{Candidates, DryRunResult, WaitId};
+use super::reservations::{Line, Reservation, Reservations, lines_of};
 use crate::pending::search::Search;
 use crate::pending::waiters::{PendingRead, Waiter};
 use crate::pending::waiting::Timeouts;
@@ -32,7 +32,7 @@ pub(super) struct BlockedClient {
 
 /// A WAIT command, which needs `wanted` replicas to have the log up to `index`.
 #[derive(Debug)]
-pub(super) struct Count {
+pub(super) struct ReplicaWait {
     pub(super) wanted: u32,
     pub(super) index: Index,
     pub(super) read: PendingRead,
@@ -40,15 +40,15 @@ pub(super) struct Count {
 
 #[derive(Debug, Default)]
 pub(crate) struct Waits {
-    pub(super) clients: BTreeMap<Turn, BlockedClient>,
-    lines: BTreeMap<Line, BTreeSet<Turn>>,
-    by_seed: BTreeSet<(u64, Turn)>,
-    pub(super) untried: Untried,
+    pub(super) clients: BTreeMap<WaitId, BlockedClient>,
+    lines: BTreeMap<Line, BTreeSet<WaitId>>,
+    by_seed: BTreeSet<(u64, WaitId)>,
+    pub(super) candidates: Candidates,
     /// The dry run in a background job, and the new waits that it covers.
-    pub(super) trial: Search<Tried>,
-    pub(super) new_on_trial: BTreeSet<Turn>,
-    pub(super) promises: Promises,
-    pub(super) counts: Vec<Count>,
+    pub(super) dry_run: Search<DryRunResult>,
+    pub(super) new_in_dry_run: BTreeSet<WaitId>,
+    pub(super) reservations: Reservations,
+    pub(super) replica_waits: Vec<ReplicaWait>,
     came: u64,
 }
 
@@ -60,7 +60,7 @@ pub(super) fn is_over(read: &PendingRead, times: Times) -> bool {
 impl Waits {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.clients.is_empty() && self.promises.is_empty() && self.counts.is_empty()
+        self.clients.is_empty() && self.reservations.is_empty() && self.replica_waits.is_empty()
     }
 
     /// The keys that are waited for.
@@ -71,26 +71,26 @@ impl Waits {
     /// Adds a blocked client. `read` is answered when the client is woken or times out.
     pub(crate) fn block(&mut self, wait: Arc<Wait>, read: PendingRead) {
         // The client may have been woken before, and lost its element to a faster one.
-        self.end_promises(|promise| promise.wait.run.seed == wait.run.seed);
+        self.end_reservations(|reservation| reservation.wait.run.seed == wait.run.seed);
         self.came += 1;
-        let turn = (wait.since_ms, self.came);
+        let wait_id = (wait.since_ms, self.came);
         for line in lines_of(&wait) {
-            self.lines.entry(line).or_default().insert(turn);
+            self.lines.entry(line).or_default().insert(wait_id);
         }
-        self.by_seed.insert((wait.run.seed, turn));
-        self.untried.new.insert(turn);
-        self.clients.insert(turn, BlockedClient { wait, read });
+        self.by_seed.insert((wait.run.seed, wait_id));
+        self.candidates.new.insert(wait_id);
+        self.clients.insert(wait_id, BlockedClient { wait, read });
     }
 
     /// Keeps a read until `wanted` other replicas have the log up to `index`.
     pub(crate) fn count(&mut self, wanted: u32, index: Index, read: PendingRead) {
-        self.counts.push(Count { wanted, index, read });
+        self.replica_waits.push(ReplicaWait { wanted, index, read });
     }
 
     /// Ends a client's wait and reservation. Returns the requests to answer.
     pub(crate) fn leave(&mut self, seed: u64) -> Vec<Waiter> {
-        self.end_promises(|promise| promise.wait.run.seed == seed);
-        self.end(self.turns_of(seed))
+        self.end_reservations(|reservation| reservation.wait.run.seed == seed);
+        self.end(self.wait_ids_of(seed))
     }
 
     /// Ends a client's reservation, because its write was applied.
@@ -98,9 +98,9 @@ impl Waits {
         if self.is_empty() {
             return;
         }
-        self.end_promises(|promise| promise.wait.run.seed == seed);
+        self.end_reservations(|reservation| reservation.wait.run.seed == seed);
         // Under ONCE the client may be waiting again on another connection. That wait can now get the recorded answer.
-        self.untried.new.extend(self.turns_of(seed));
+        self.candidates.new.extend(self.wait_ids_of(seed));
     }
 
     /// Marks the lines of changed keys for a dry run. `has_flushed` says that the shard was emptied, which affects all
@@ -111,131 +111,138 @@ impl Waits {
             match change {
                 Changed::Key(key) => {
                     let lines = self.lines.range((key.clone(), 0)..=(key, u8::MAX));
-                    self.untried.changed.extend(lines.map(|(line, _)| line.clone()));
+                    self.candidates
+                        .changed
+                        .extend(lines.map(|(line, _)| line.clone()));
                 }
                 Changed::Database => is_all = true,
             }
         }
         if is_all {
-            self.untried.changed.extend(self.lines.keys().cloned());
+            self.candidates.changed.extend(self.lines.keys().cloned());
         }
     }
 
     /// Forgets the waits and reservations of a store whose connection broke. That store sends its requests again.
     pub(crate) fn peer_down(&mut self, peer: StoreId) {
-        self.end_promises(|promise| promise.store == Some(peer));
+        self.end_reservations(|reservation| reservation.store == Some(peer));
         let is_its = |client: &BlockedClient| matches!(client.read.waiter, Waiter::Peer { store, .. } if store == peer);
-        for turn in self.turns_where(is_its) {
-            self.remove(turn);
+        for wait_id in self.wait_ids_where(is_its) {
+            self.remove(wait_id);
         }
     }
 
     /// Takes out all reads, because they are for another leader or another shard now.
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = PendingRead> + use<> {
-        self.promises.end(|_| true);
+        self.reservations.end(|_| true);
         let Self {
             clients,
-            counts,
-            promises,
+            replica_waits,
+            reservations,
             ..
         } = std::mem::take(self);
         // Pops may still be waiting there.
-        self.promises = promises;
+        self.reservations = reservations;
         let blocked = clients.into_values().map(|client| client.read);
-        blocked.chain(counts.into_iter().map(|count| count.read))
+        blocked.chain(replica_waits.into_iter().map(|count| count.read))
     }
 
     /// Ends the waits and reservations that have timed out. Returns the requests to answer.
     pub(crate) fn tick(&mut self, times: Times) -> Vec<Waiter> {
-        self.end_promises(|promise| promise.until_us <= times.mono_us);
-        let mut over = self.turns_where(|client| is_over(&client.read, times));
-        over.retain(|turn| !self.untried.new.contains(turn) && !self.new_on_trial.contains(turn));
+        self.end_reservations(|reservation| reservation.until_us <= times.mono_us);
+        let mut over = self.wait_ids_where(|client| is_over(&client.read, times));
+        over.retain(|wait_id| {
+            !self.candidates.new.contains(wait_id) && !self.new_in_dry_run.contains(wait_id)
+        });
         self.end(over)
     }
 
     /// Takes out the waits that have timed out before their first dry run. [`Waits::tick`] cannot give them nil, because
     /// there may be an element for them.
     pub(super) fn take_expired(&mut self, timeouts: Timeouts) -> impl Iterator<Item = PendingRead> {
-        let untried = self.untried.new.iter().chain(&self.new_on_trial).copied();
-        let has_expired = |turn: &Turn| {
+        let candidates = self.candidates.new.iter().chain(&self.new_in_dry_run).copied();
+        let has_expired = |wait_id: &WaitId| {
             self.clients
-                .get(turn)
+                .get(wait_id)
                 .is_some_and(|client| client.read.has_expired(timeouts))
         };
-        let expired = Vec::from_iter(untried.filter(has_expired));
+        let expired = Vec::from_iter(candidates.filter(has_expired));
         expired
             .into_iter()
-            .filter_map(|turn| Some(self.remove(turn)?.read))
+            .filter_map(|wait_id| Some(self.remove(wait_id)?.read))
     }
 
-    fn end(&mut self, turns: Vec<Turn>) -> Vec<Waiter> {
-        let ended = turns.into_iter().filter_map(|turn| self.remove(turn));
+    fn end(&mut self, wait_ids: Vec<WaitId>) -> Vec<Waiter> {
+        let ended = wait_ids.into_iter().filter_map(|wait_id| self.remove(wait_id));
         ended.map(|client| client.read.waiter).collect()
     }
 
-    fn turns_of(&self, seed: u64) -> Vec<Turn> {
+    fn wait_ids_of(&self, seed: u64) -> Vec<WaitId> {
         let same = self.by_seed.range((seed, (0, 0))..=(seed, (u64::MAX, u64::MAX)));
-        same.map(|(_, turn)| *turn).collect()
+        same.map(|(_, wait_id)| *wait_id).collect()
     }
 
-    fn turns_where(&self, which: impl Fn(&BlockedClient) -> bool) -> Vec<Turn> {
+    fn wait_ids_where(&self, which: impl Fn(&BlockedClient) -> bool) -> Vec<WaitId> {
         let chosen = self.clients.iter().filter(|(_, client)| which(client));
-        chosen.map(|(turn, _)| *turn).collect()
+        chosen.map(|(wait_id, _)| *wait_id).collect()
     }
 
     /// Ends the chosen reservations, and marks their lines for a dry run: the elements may be free for the next client.
-    fn end_promises(&mut self, which: impl Fn(&Promise) -> bool) {
-        let lines = self.promises.end(which).into_iter();
-        self.untried
+    fn end_reservations(&mut self, which: impl Fn(&Reservation) -> bool) {
+        let lines = self.reservations.end(which).into_iter();
+        self.candidates
             .changed
             .extend(lines.filter(|line| self.lines.contains_key(line)));
     }
 
-    pub(super) fn remove(&mut self, turn: Turn) -> Option<BlockedClient> {
-        let client = self.clients.remove(&turn)?;
+    pub(super) fn remove(&mut self, wait_id: WaitId) -> Option<BlockedClient> {
+        let client = self.clients.remove(&wait_id)?;
         for line in lines_of(&client.wait) {
-            if let Some(turns) = self.lines.get_mut(&line)
-                && turns.remove(&turn)
-                && turns.is_empty()
+            if let Some(wait_ids) = self.lines.get_mut(&line)
+                && wait_ids.remove(&wait_id)
+                && wait_ids.is_empty()
             {
                 self.lines.remove(&line);
-                self.untried.changed.remove(&line);
+                self.candidates.changed.remove(&line);
             }
         }
-        self.by_seed.remove(&(client.wait.run.seed, turn));
-        self.untried.new.remove(&turn);
+        self.by_seed.remove(&(client.wait.run.seed, wait_id));
+        self.candidates.new.remove(&wait_id);
         Some(client)
     }
 
     /// The first wait after `after` that is new, or on a key that has changed.
-    pub(super) fn next(&self, untried: &Untried, after: Turn) -> Option<(Turn, &Wait)> {
-        let behind = (after.0, after.1 + 1)..;
-        let lines = untried.changed.iter().filter_map(|line| self.lines.get(line));
+    pub(super) fn next(&self, candidates: &Candidates, after: WaitId) -> Option<(WaitId, &Wait)> {
+        let later = (after.0, after.1 + 1)..;
+        let lines = candidates.changed.iter().filter_map(|line| self.lines.get(line));
         let firsts = lines
-            .chain([&untried.new])
-            .filter_map(|turns| turns.range(behind.clone()).next());
-        firsts.min().map(|turn| (*turn, &*self.clients[turn].wait))
+            .chain([&candidates.new])
+            .filter_map(|wait_ids| wait_ids.range(later.clone()).next());
+        firsts
+            .min()
+            .map(|wait_id| (*wait_id, &*self.clients[wait_id].wait))
     }
 
     /// Copies all candidates, for a dry run in a background job.
-    pub(super) fn copy_untried(&self) -> BTreeMap<Turn, Arc<Wait>> {
+    pub(super) fn copy_candidates(&self) -> BTreeMap<WaitId, Arc<Wait>> {
         let lines = self
-            .untried
+            .candidates
             .changed
             .iter()
             .filter_map(|line| self.lines.get(line));
-        let turns = lines.chain([&self.untried.new]).flatten();
-        turns
-            .map(|turn| (*turn, Arc::clone(&self.clients[turn].wait)))
+        let wait_ids = lines.chain([&self.candidates.new]).flatten();
+        wait_ids
+            .map(|wait_id| (*wait_id, Arc::clone(&self.clients[wait_id].wait)))
             .collect()
     }
 
     /// Keeps these candidates for a later dry run, if they are still waiting.
-    pub(super) fn try_later(&mut self, Untried { new, changed }: Untried) {
-        self.untried
-            .new
-            .extend(new.into_iter().filter(|turn| self.clients.contains_key(turn)));
-        self.untried
+    pub(super) fn try_later(&mut self, Candidates { new, changed }: Candidates) {
+        self.candidates.new.extend(
+            new.into_iter()
+                .filter(|wait_id| self.clients.contains_key(wait_id)),
+        );
+        self.candidates
             .changed
             .extend(changed.into_iter().filter(|line| self.lines.contains_key(line)));
     }

@@ -7,9 +7,9 @@ use quorate_proto::{Answer, CommandError, Query, Wait};
 use quorate_storage::StoreId;
 use quorate_storage::engine::EngineError;
 
-use super::promises::lines_of;
+use super::dry_run::{Candidates, DryRun, DryRunResult};
+use super::reservations::lines_of;
 use super::sequencer::Sequencer;
-use super::trial::{Trial, Tried, Untried};
 use super::waits::{BlockedClient, is_over};
 use crate::model::context::ShardState;
 use crate::pending::jobs::{JobKind, Wake};
@@ -18,7 +18,7 @@ use crate::pending::waiters::{PendingRead, Waiter};
 use crate::time::Times;
 
 /// A reservation ends after this time, because its client may have gone without notice.
-const PROMISE_US: u64 = 500_000;
+const RESERVATION_US: u64 = 500_000;
 
 impl Sequencer {
     /// Takes a confirmed read for which the model has said `Served::ForSequencer`. It blocks a client, or concerns a blocked
@@ -59,90 +59,101 @@ impl Sequencer {
         shard: &ShardState<'_>,
         times: Times,
     ) -> Result<(), EngineError> {
-        self.answer_counts(shard, times);
-        if let Some(tried) = self.waits.trial.take()? {
-            self.take_tried(times, tried);
+        self.answer_replica_waits(shard, times);
+        if let Some(result) = self.waits.dry_run.take()? {
+            self.finish_dry_run(times, result);
         }
         let waits = &mut self.waits;
         // While a job dry-runs earlier waits, the elements that they will find must not be reserved for others.
-        if waits.trial.is_under_way()
-            || waits.next(&waits.untried, (0, 0)).is_none()
-            || !Trial::can_promise(waits.promises.given().len())
+        if waits.dry_run.is_under_way()
+            || waits.next(&waits.candidates, (0, 0)).is_none()
+            || !DryRun::can_reserve(waits.reservations.given().len())
         {
             return Ok(());
         }
-        let trial = Trial {
+        let dry_run = DryRun {
             spaces: shard.descriptor.spaces(),
             time: shard.next_time(times),
             sessions: *shard.sessions,
         };
-        let promised = waits.promises.given().iter().map(|promise| &*promise.wait);
-        let tried = searcher.try_here(|rows| {
-            trial.run(rows, promised, waits.untried.clone(), |left, after| {
+        let reserved = waits
+            .reservations
+            .given()
+            .iter()
+            .map(|reservation| &*reservation.wait);
+        let result = searcher.try_here(|rows| {
+            dry_run.run(rows, reserved, waits.candidates.clone(), |left, after| {
                 waits.next(left, after)
             })
         })?;
-        if let Some(tried) = tried {
-            waits.untried = Untried::default();
-            self.take_tried(times, tried);
+        if let Some(result) = result {
+            waits.candidates = Candidates::default();
+            self.finish_dry_run(times, result);
         } else {
-            self.begin_trial(searcher, shard, trial);
+            self.begin_dry_run(searcher, shard, dry_run);
         }
         Ok(())
     }
 
     /// Starts the dry run as a background job. Changes in the meantime are recorded for the next one.
-    fn begin_trial(&mut self, searcher: &mut impl Searcher, shard: &ShardState<'_>, trial: Trial) {
+    fn begin_dry_run(&mut self, searcher: &mut impl Searcher, shard: &ShardState<'_>, dry_run: DryRun) {
         let waits = &mut self.waits;
-        let promised: Vec<_> = waits
-            .promises
+        let reserved: Vec<_> = waits
+            .reservations
             .given()
             .iter()
-            .map(|promise| Arc::clone(&promise.wait))
+            .map(|reservation| Arc::clone(&reservation.wait))
             .collect();
-        let (copies, untried) = (waits.copy_untried(), std::mem::take(&mut waits.untried));
-        waits.new_on_trial.clone_from(&untried.new);
+        let (copies, candidates) = (waits.copy_candidates(), std::mem::take(&mut waits.candidates));
+        waits.new_in_dry_run.clone_from(&candidates.new);
         let wake = Wake::Replica(shard.descriptor.shard);
-        waits.trial = searcher.begin_search(JobKind::Short, wake, move |rows| {
-            let mut rest = copies.iter().map(|(turn, wait)| (*turn, &**wait));
-            trial.run(rows, promised.iter().map(|wait| &**wait), untried, |left, _| {
-                rest.find(|(turn, wait)| {
-                    left.new.contains(turn) || lines_of(wait).any(|line| left.changed.contains(&line))
-                })
-            })
+        waits.dry_run = searcher.begin_search(JobKind::Short, wake, move |rows| {
+            let mut rest = copies.iter().map(|(wait_id, wait)| (*wait_id, &**wait));
+            dry_run.run(
+                rows,
+                reserved.iter().map(|wait| &**wait),
+                candidates,
+                |left, _| {
+                    rest.find(|(wait_id, wait)| {
+                        left.new.contains(wait_id) || lines_of(wait).any(|line| left.changed.contains(&line))
+                    })
+                },
+            )
         });
     }
 
-    fn take_tried(&mut self, times: Times, tried: Tried) {
-        self.waits.new_on_trial.clear();
-        self.waits.try_later(tried.left);
-        for (turn, panic) in tried.failed {
+    fn finish_dry_run(&mut self, times: Times, result: DryRunResult) {
+        self.waits.new_in_dry_run.clear();
+        self.waits.try_later(result.left);
+        for (wait_id, panic) in result.failed {
             self.output.panics.push(panic);
-            if let Some(client) = turn.and_then(|turn| self.waits.remove(turn)) {
+            if let Some(client) = wait_id.and_then(|wait_id| self.waits.remove(wait_id)) {
                 self.output
                     .answer(client.read.waiter, Answer::Error(CommandError::Internal));
             }
         }
-        for (turn, is_promised) in tried.woken {
-            let Some(BlockedClient { wait, read }) = self.waits.remove(turn) else {
+        for (wait_id, is_reserved) in result.woken {
+            let Some(BlockedClient { wait, read }) = self.waits.remove(wait_id) else {
                 // The client left while the job ran, so its element is free for another.
                 self.waits.note(&[], true);
                 continue;
             };
-            if is_promised {
+            if is_reserved {
                 let store = match read.waiter {
                     Waiter::Peer { store, .. } => Some(store),
                     _ => None,
                 };
-                self.waits.promises.give(wait, times.mono_us + PROMISE_US, store);
+                self.waits
+                    .reservations
+                    .give(wait, times.mono_us + RESERVATION_US, store);
             }
             self.output.answer(read.waiter, Answer::Ok);
         }
     }
 
     /// Answers each WAIT that has enough replicas, or whose own timeout has passed.
-    fn answer_counts(&mut self, shard: &ShardState<'_>, times: Times) {
-        for count in std::mem::take(&mut self.waits.counts) {
+    fn answer_replica_waits(&mut self, shard: &ShardState<'_>, times: Times) {
+        for count in std::mem::take(&mut self.waits.replica_waits) {
             let members = shard.descriptor.membership.members.iter().map(|(id, _)| *id);
             let others = members.filter(|id| *id != shard.descriptor.replica);
             let progress = others.filter_map(|id| shard.raft.progress(id));
@@ -152,7 +163,7 @@ impl Sequencer {
             if have >= count.wanted || is_over(&count.read, times) {
                 self.output.answer(count.read.waiter, Answer::Int(have.into()));
             } else {
-                self.waits.counts.push(count);
+                self.waits.replica_waits.push(count);
             }
         }
     }

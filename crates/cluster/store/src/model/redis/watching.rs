@@ -76,7 +76,7 @@ impl Sequencer {
     }
 
     /// Whether this write's watches can be checked: every entry that may break one is applied (V2).
-    pub(super) fn can_judge(&self, shard: &ShardState<'_>, op: &Op) -> bool {
+    pub(super) fn can_check_watches(&self, shard: &ShardState<'_>, op: &Op) -> bool {
         // Writes that Raft has refused never got their index.
         self.watches.in_doubt_until(op).min(shard.last_taken().0) <= shard.applied.index.0
     }

@@ -31,7 +31,7 @@ fn routed(order: u64, body: ForwardBody) -> Routed {
         unsure: None,
         own_session: None,
         in_question: None,
-        room: super::Room::Any,
+        room: super::AnswerLimit::Any,
     }
 }
 

@@ -7,7 +7,7 @@ use quorate_model_redis::cross_shard::participant::Fetcher;
 use quorate_model_redis::{Generations, ReadTime};
 use quorate_proto::{Answer, Feature, LockSlots, LockedSlots, Outcome, TimedLockedSlots};
 
-use super::holds::{Phase, ticket_of};
+use super::locks::{Phase, lock_token_of};
 use super::prepared::standing;
 use super::slots::{Slots, slot_of_watch};
 use crate::model::backup_views::{Opener, Place};
@@ -21,17 +21,17 @@ const SILENCE_US_LIMIT: u64 = 30_000_000;
 
 impl Sequencer {
     #[inline(never)]
-    pub(crate) fn serve_hold(
+    pub(crate) fn serve_lock(
         &mut self,
         context: &mut Context<'_>,
         time: ReadTime,
-        hold: &LockSlots,
+        lock: &LockSlots,
         deadline_us: u64,
         generations: &Generations,
     ) -> Served {
         let shard = &context.shard;
-        let asked = Slots::asked_by(hold, shard.descriptor);
-        let batch = self.locks.unbroken(shard, hold.batch, ticket_of(shard));
+        let asked = Slots::asked_by(lock, shard.descriptor);
+        let batch = self.locks.unbroken(shard, lock.batch, lock_token_of(shard));
         let Some(batch) = batch.filter(|batch| batch.marked.covers(&asked)) else {
             return Served::answer(Answer::Nil);
         };
@@ -43,7 +43,7 @@ impl Sequencer {
         batch.phase = Phase::Locked {
             until_us: deadline_us,
         };
-        if let Some(number) = hold.listing {
+        if let Some(number) = lock.listing {
             let (descriptor, listings) = (shard.descriptor, &mut context.services.listings);
             let (part, state) = (
                 (number, descriptor.shard, shard.raft.term()),
@@ -57,17 +57,17 @@ impl Sequencer {
                 context.times.mono_us,
             );
         }
-        Served::Reading(self.fetch(context, time, hold, generations))
+        Served::Reading(self.fetch(context, time, lock, generations))
     }
 
     /// Called when the rows for a `LockSlots` have been read. Returns them, or nil if the lock was lost meanwhile.
-    pub(crate) fn fetched(&mut self, context: &Context<'_>, hold: &LockSlots, held: Answer) -> Answer {
+    pub(crate) fn fetched(&mut self, context: &Context<'_>, lock: &LockSlots, held: Answer) -> Answer {
         let shard = &context.shard;
-        let Some(batch) = self.locks.unbroken(shard, hold.batch, ticket_of(shard)) else {
+        let Some(batch) = self.locks.unbroken(shard, lock.batch, lock_token_of(shard)) else {
             return Answer::Nil;
         };
         batch.phase = Phase::Locked {
-            until_us: context.times.mono_us + hold.silence_us_max.min(SILENCE_US_LIMIT),
+            until_us: context.times.mono_us + lock.silence_us_max.min(SILENCE_US_LIMIT),
         };
         held
     }
@@ -76,11 +76,11 @@ impl Sequencer {
         &mut self,
         context: &Context<'_>,
         time: ReadTime,
-        hold: &LockSlots,
+        lock: &LockSlots,
         generations: &Generations,
     ) -> Box<Reading> {
-        let (shard, without_rows) = (&context.shard, self.held_without_rows(context, time, hold));
-        let (descriptor, hold, generations) = (shard.descriptor.clone(), hold.clone(), generations.clone());
+        let (shard, without_rows) = (&context.shard, self.answer_without_rows(context, time, lock));
+        let (descriptor, lock, generations) = (shard.descriptor.clone(), lock.clone(), generations.clone());
         let (totals, stamp_ms) = (*shard.sessions, shard.next_time(context.times).shard_ms);
         let knows_clocks = context.cluster_version >= Feature::ShardClocks.since();
         let wall_ms = knows_clocks.then_some(context.times.wall_ms);
@@ -92,7 +92,7 @@ impl Sequencer {
                 descriptor.span.slots(),
                 LockedSlots::BYTES_MAX,
             );
-            for (_, write) in hold
+            for (_, write) in lock
                 .sessions
                 .iter()
                 .filter(|(slot, _)| descriptor.has_slot(*slot))
@@ -105,8 +105,8 @@ impl Sequencer {
                     held.sessions.push((*write, outcome));
                 }
             }
-            held.rows = fetcher.rows(&hold.rows)?;
-            for range in &hold.ranges {
+            held.rows = fetcher.rows(&lock.rows)?;
+            for range in &lock.ranges {
                 held.ranges.extend(fetcher.range(range)?);
             }
             held.generation = generations.clone().last(&Txn::new(view))?;
@@ -118,11 +118,16 @@ impl Sequencer {
     }
 
     /// The part of the answer that the leader has in memory.
-    fn held_without_rows(&mut self, context: &Context<'_>, time: ReadTime, hold: &LockSlots) -> LockedSlots {
+    fn answer_without_rows(
+        &mut self,
+        context: &Context<'_>,
+        time: ReadTime,
+        lock: &LockSlots,
+    ) -> LockedSlots {
         let (shard, descriptor) = (&context.shard, context.shard.descriptor);
         // V2: no entry in flight writes these keys, so their watches can be checked at once.
         let watches = self.own_watches(shard);
-        let watched = (hold.watched.iter())
+        let watched = (lock.watched.iter())
             .filter(|watched| descriptor.has_slot(slot_of_watch(watched)))
             .map(|watched| {
                 (
@@ -139,7 +144,7 @@ impl Sequencer {
             context.open_view(descriptor.span.start(), first, Opener::Batch)
         };
         LockedSlots {
-            lock_token: ticket_of(shard),
+            lock_token: lock_token_of(shard),
             span: descriptor.span.clone(),
             shard_ms: shard.applied.stamp_ms,
             generation: 0,
@@ -147,7 +152,7 @@ impl Sequencer {
             ranges: Vec::new(),
             sessions: Vec::new(),
             watched,
-            view: hold.opens_view.then(open),
+            view: lock.opens_view.then(open),
         }
     }
 }

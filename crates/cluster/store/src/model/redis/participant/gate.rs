@@ -9,7 +9,7 @@ use quorate_proto::{Answer, Feature, Finish, LockSlots, Op, Prepare, Query, Rele
 use quorate_raft::{Entry, Payload, Term};
 use quorate_storage::engine::EngineError;
 
-use super::holds::{Batch, Phase, ticket_of};
+use super::locks::{Batch, Phase, lock_token_of};
 use super::prepared;
 use super::slots::Slots;
 use crate::model::context::ShardState;
@@ -44,12 +44,12 @@ impl Sequencer {
         shard: &ShardState<'_>,
         query: &Query,
     ) -> bool {
-        if let Query::LockSlots(hold) = query {
+        if let Query::LockSlots(lock) = query {
             // C2: only a request for additional slots must wait for earlier writes.
-            let batch = hold
+            let batch = lock
                 .lock_token
-                .and_then(|lock_token| self.locks.unbroken(shard, hold.batch, lock_token));
-            return !batch.is_some_and(|batch| batch.was_granted(&Slots::asked_by(hold, shard.descriptor)));
+                .and_then(|lock_token| self.locks.unbroken(shard, lock.batch, lock_token));
+            return !batch.is_some_and(|batch| batch.was_granted(&Slots::asked_by(lock, shard.descriptor)));
         }
         self.locks.known_in != shard.raft.term()
             || self.locks.blocks_read(query)
@@ -62,7 +62,7 @@ impl Sequencer {
         let verdict = match &request {
             _ if self.locks.known_in != shard.raft.term() => Verdict::Wait,
             Waiting::Read(read) => match &read.query {
-                Query::LockSlots(hold) => self.mark(shard, hold, read.deadline_us),
+                Query::LockSlots(lock) => self.mark(shard, lock, read.deadline_us),
                 // The follower then forwards its reads to this leader, where those of unlocked slots can proceed.
                 Query::ReadIndex if self.locks.slow_batch().is_some() => Verdict::Answer(Answer::Nil),
                 query if self.locks.blocks_read(query) => Verdict::Wait,
@@ -77,7 +77,7 @@ impl Sequencer {
         };
         match (verdict, request) {
             (Verdict::Pass, Waiting::Write(queued)) => {
-                if let Some(queued) = self.waits.promises.intercept(queued) {
+                if let Some(queued) = self.waits.reservations.intercept(queued) {
                     self.queue.push(Waiting::Write(queued));
                 }
             }
@@ -98,7 +98,7 @@ impl Sequencer {
 
     /// Moves on the pops that have waited for earlier ones. Their slots may have been locked meanwhile.
     pub(in crate::model::redis) fn queue_due_pops(&mut self) {
-        for pop in self.waits.promises.take_due() {
+        for pop in self.waits.reservations.take_due() {
             if self.locks.blocks_write(&pop.op) {
                 self.wait_for_lock(Waiting::Write(pop));
             } else {
@@ -108,15 +108,15 @@ impl Sequencer {
     }
 
     /// Marks the slots of a `LockSlots`, unless an earlier batch must finish first or the lock is lost.
-    fn mark(&mut self, shard: &ShardState<'_>, hold: &LockSlots, deadline_us: u64) -> Verdict {
-        let is_new = hold.lock_token.is_none() && Some(hold.batch) > self.locks.ended;
+    fn mark(&mut self, shard: &ShardState<'_>, lock: &LockSlots, deadline_us: u64) -> Verdict {
+        let is_new = lock.lock_token.is_none() && Some(lock.batch) > self.locks.ended;
         // A newer batch shows that the coordinator has abandoned the unprepared one.
         if is_new
             && self
                 .locks
                 .batch
                 .as_ref()
-                .is_some_and(|batch| batch.id < hold.batch && batch.is_unprepared())
+                .is_some_and(|batch| batch.id < lock.batch && batch.is_unprepared())
         {
             self.end_batch(shard);
         }
@@ -124,23 +124,23 @@ impl Sequencer {
             until_us: deadline_us,
         };
         match &self.locks.batch {
-            Some(batch) if is_new && batch.id < hold.batch => return Verdict::Wait,
+            Some(batch) if is_new && batch.id < lock.batch => return Verdict::Wait,
             None if is_new => {
-                self.locks.batch = Some(Batch::new(hold.batch, phase));
+                self.locks.batch = Some(Batch::new(lock.batch, phase));
                 self.locks.open_in = Term(0);
                 self.locks.counts.begun += 1;
             }
             _ => {}
         }
-        let Some(batch) = self
-            .locks
-            .unbroken(shard, hold.batch, hold.lock_token.unwrap_or(ticket_of(shard)))
+        let Some(batch) =
+            self.locks
+                .unbroken(shard, lock.batch, lock.lock_token.unwrap_or(lock_token_of(shard)))
         else {
             return BROKEN;
         };
         // The lock must not time out while the coordinator waits for this answer.
         batch.phase = phase;
-        batch.marked.add(Slots::asked_by(hold, shard.descriptor));
+        batch.marked.add(Slots::asked_by(lock, shard.descriptor));
         Verdict::Pass
     }
 
@@ -194,7 +194,7 @@ impl Sequencer {
 impl Sequencer {
     /// C5: a new leader restores the locks of a prepared batch, once no unapplied entry of an earlier term can change
     /// it.
-    pub(in crate::model::redis) fn inherit_holds(
+    pub(in crate::model::redis) fn inherit_locks(
         &mut self,
         searcher: &mut impl Searcher,
         shard: &ShardState<'_>,
@@ -242,7 +242,7 @@ impl Sequencer {
     }
 
     /// Decides how a write that leaves the main queue is proposed.
-    pub(in crate::model::redis) fn let_go(
+    pub(in crate::model::redis) fn release_write(
         &mut self,
         shard: &ShardState<'_>,
         queued: QueuedWrite,

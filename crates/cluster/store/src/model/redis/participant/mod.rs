@@ -24,8 +24,8 @@
 
 mod fetch;
 mod gate;
-pub(crate) mod holds;
 mod lock_queue;
-pub(super) mod looks;
+pub(crate) mod locks;
+pub(super) mod optimistic_reads;
 pub(crate) mod prepared;
 mod slots;

@@ -24,17 +24,17 @@ pub(super) fn slot_of_watch(watched: &WatchedKey) -> u16 {
 
 impl Slots {
     /// The slots of this shard that a `LockSlots` needs.
-    pub(super) fn asked_by(hold: &LockSlots, descriptor: &Descriptor) -> Self {
-        let ranges = hold.ranges.iter().filter_map(slots_of_range);
-        let named = (hold.slots.iter().copied())
-            .chain(hold.rows.iter().filter_map(|row| slot_of_row(row)))
+    pub(super) fn asked_by(lock: &LockSlots, descriptor: &Descriptor) -> Self {
+        let ranges = lock.ranges.iter().filter_map(slots_of_range);
+        let named = (lock.slots.iter().copied())
+            .chain(lock.rows.iter().filter_map(|row| slot_of_row(row)))
             .chain(ranges.clone().map(|slots| slots.start))
-            .chain(hold.sessions.iter().map(|(slot, _)| *slot))
-            .chain(hold.watched.iter().map(slot_of_watch));
+            .chain(lock.sessions.iter().map(|(slot, _)| *slot))
+            .chain(lock.watched.iter().map(slot_of_watch));
         Self {
-            is_whole: hold.is_whole
-                || hold.opens_view
-                || hold.listing.is_some()
+            is_whole: lock.is_whole
+                || lock.opens_view
+                || lock.listing.is_some()
                 || ranges.clone().any(|slots| slots.len() > 1),
             some: named.filter(|slot| descriptor.has_slot(*slot)).collect(),
         }
@@ -94,8 +94,8 @@ impl Slots {
             Query::Scan { .. } => true,
             Query::ScanIn(scan) if scan.database == 0 => true,
             Query::Backup(backup) => backup.step == BackupStep::Open,
-            Query::OptimisticRead(look) => look.keys.iter().any(|key| self.has(kv::slot_of(key))),
-            Query::ValidateRead(look) => look.slots.iter().any(|slot| self.has(*slot)),
+            Query::OptimisticRead(request) => request.keys.iter().any(|key| self.has(kv::slot_of(key))),
+            Query::ValidateRead(request) => request.slots.iter().any(|slot| self.has(*slot)),
             // These continue on a snapshot that was taken earlier.
             Query::Rest(_) => false,
             Query::Listing { page, .. } if page.database == 0 => false,

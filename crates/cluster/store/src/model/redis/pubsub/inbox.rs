@@ -19,8 +19,8 @@ use quorate_storage::{ShardId, StoreId};
 
 use super::key_sources::Source;
 use crate::api::Notice;
-use crate::model::post::Post;
 use crate::model::redis::audience::Audience;
+use crate::model::worker_io::WorkerIo;
 
 /// The limits on holding messages back: the time in election timeouts, and the bytes that may accumulate.
 const HELD_TIMEOUTS: u64 = 4;
@@ -126,13 +126,13 @@ impl Inbox {
     /// Records that `now` clients of this worker subscribe to a topic. Returns the previous count.
     pub(super) fn subscribed(
         &mut self,
-        post: &mut impl Post,
+        io: &mut impl WorkerIo,
         topic: &Topic,
         now: u32,
         probed_us: u64,
     ) -> u32 {
-        let before = self.own.count(post.id(), topic);
-        self.own.set(post.id(), topic, now);
+        let before = self.own.count(io.id(), topic);
+        self.own.set(io.id(), topic, now);
         if now == 0 {
             self.subscribed_us.remove(topic);
         } else if before == 0 {
@@ -145,7 +145,7 @@ impl Inbox {
             self.held.retain(|entry| entry.has_subscribers);
         }
         if self.own.is_empty() {
-            self.start_over(post);
+            self.start_over(io);
         }
         before
     }
@@ -154,7 +154,7 @@ impl Inbox {
     /// ordering. `confirmed_us` is the last probe that confirmed subscriptions (E4).
     pub(super) fn take(
         &mut self,
-        post: &mut impl Post,
+        io: &mut impl WorkerIo,
         (now_us, confirmed_us): (u64, u64),
         published: Published,
         sending: Option<Sending>,
@@ -173,14 +173,14 @@ impl Inbox {
         });
         let mut doubt = None;
         if let (Some((oldest_us, newest_us)), Some(sending)) = (subscribed, sending) {
-            match self.judge(now_us, post.election_timeout_us(), &published, sending, newest_us) {
+            match self.check_order(now_us, io.election_timeout_us(), &published, sending, newest_us) {
                 Verdict::InOrder => {}
                 Verdict::InDoubt(found) => doubt = Some(found),
                 // The entry was published before SUBSCRIBE was confirmed, so it can be dropped.
                 Verdict::MayBeOvertaken if confirmed_us <= oldest_us => return,
                 Verdict::MayBeOvertaken => {
-                    self.close(post);
-                    return post.deliver(published);
+                    self.close(io);
+                    return io.deliver(published);
                 }
             }
         }
@@ -191,7 +191,7 @@ impl Inbox {
             self.arrivals[0] = Some((published.shard, now_us));
         }
         if doubt.is_none() && self.held.is_empty() {
-            return post.deliver(published);
+            return io.deliver(published);
         }
         let is_full = self.held_bytes > HELD_BYTES_MAX;
         self.held_bytes += bytes_of(&published);
@@ -201,13 +201,13 @@ impl Inbox {
             doubt,
         });
         if is_full {
-            self.close(post);
+            self.close(io);
         }
     }
 
     /// Looks for a proof that no later message has overtaken an entry. `subscribed_us` is when the newest matching
     /// topic was subscribed to.
-    fn judge(
+    fn check_order(
         &mut self,
         now_us: u64,
         timeout_us: u64,
@@ -265,19 +265,19 @@ impl Inbox {
     }
 
     /// Handles a shard's log entry that says that it has stopped waiting for this store.
-    pub(super) fn overdue(&mut self, post: &mut impl Post, shard: ShardId) {
+    pub(super) fn overdue(&mut self, io: &mut impl WorkerIo, shard: ShardId) {
         if let Some(leader) = self.leaders.get_mut(&shard) {
             leader.lease = None;
         }
         let mut held = self.held.iter();
         if held.any(|entry| entry.published.shard == shard && entry.doubt.is_some()) {
-            self.close(post);
+            self.close(io);
         }
     }
 
     /// Handles an answer to a probe, after it was checked for gaps (E5). Its leaders have sent every
     /// `Publication::Overdue` before it.
-    pub(super) fn echoed(&mut self, post: &mut impl Post, from: StoreId, echo: &Echo, grants_lease: bool) {
+    pub(super) fn echoed(&mut self, io: &mut impl WorkerIo, from: StoreId, echo: &Echo, grants_lease: bool) {
         let (source, asked_us) = (Some((from, echo.worker)), echo.probe.sent_us);
         let leases = self
             .leaders
@@ -301,12 +301,12 @@ impl Inbox {
                 });
             }
         }
-        self.release(post);
+        self.release(io);
     }
 
     /// Delivers the held entries that have their proofs now.
-    fn release(&mut self, post: &mut impl Post) {
-        let timeout_us = post.election_timeout_us();
+    fn release(&mut self, io: &mut impl WorkerIo) {
+        let timeout_us = io.election_timeout_us();
         let mut is_hopeless = false;
         for entry in &mut self.held {
             let leader = self.leaders.get(&entry.published.shard);
@@ -318,12 +318,12 @@ impl Inbox {
             }
         }
         if is_hopeless {
-            return self.close(post);
+            return self.close(io);
         }
         let proven = self.held.iter().take_while(|entry| entry.doubt.is_none()).count();
         for entry in self.held.drain(..proven) {
             self.held_bytes -= bytes_of(&entry.published);
-            post.deliver(entry.published);
+            io.deliver(entry.published);
         }
     }
 
@@ -337,12 +337,12 @@ impl Inbox {
         }
     }
 
-    pub(super) fn tick(&mut self, post: &mut impl Post, now_us: u64) {
+    pub(super) fn tick(&mut self, io: &mut impl WorkerIo, now_us: u64) {
         let Some(doubt) = self.held.front().and_then(|entry| entry.doubt) else {
             return;
         };
-        if doubt.arrived_us + HELD_TIMEOUTS * post.election_timeout_us() <= now_us {
-            self.close(post);
+        if doubt.arrived_us + HELD_TIMEOUTS * io.election_timeout_us() <= now_us {
+            self.close(io);
         } else {
             // A new leader grants no lease before it has applied an entry of its own.
             self.wants_probe = true;
@@ -350,16 +350,14 @@ impl Inbox {
     }
 
     /// Tells the driver to disconnect the subscribers, which it does before it delivers any further message.
-    pub(super) fn close(&mut self, post: &mut impl Post) {
-        post.notify(Notice::MessagesLost);
-        self.start_over(post);
+    pub(super) fn close(&mut self, io: &mut impl WorkerIo) {
+        io.notify(Notice::MessagesLost);
+        self.start_over(io);
     }
 
     /// Resets the ordering state, once no subscriber remains that has received a message.
-    fn start_over(&mut self, post: &mut impl Post) {
-        self.held
-            .drain(..)
-            .for_each(|entry| post.deliver(entry.published));
+    fn start_over(&mut self, io: &mut impl WorkerIo) {
+        self.held.drain(..).for_each(|entry| io.deliver(entry.published));
         (self.held_bytes, self.arrivals) = (0, [None; 2]);
     }
 }

@@ -21,7 +21,7 @@ use super::key_feed::{KeyFeed, Report};
 use super::key_sources::{KeySources, Source};
 use super::sending::{send, tell_workers};
 use crate::api::{Notice, RequestId};
-use crate::model::post::Post;
+use crate::model::worker_io::WorkerIo;
 
 /// Election timeouts for which a confirmation waits for a store.
 const CONFIRM_TIMEOUTS: u64 = 2;
@@ -31,7 +31,7 @@ const SILENT_TIMEOUTS: u64 = 4;
 const FEED_TIMEOUTS: u64 = 10;
 
 /// The state of this worker that publish/subscribe needs from the store.
-pub(crate) struct Here<'a> {
+pub(crate) struct WorkerState<'a> {
     pub(crate) now_us: u64,
     /// The progress of the worker's replicas.
     pub(crate) replicas: &'a dyn Fn() -> Vec<ShardProgress>,
@@ -67,14 +67,14 @@ enum Occasion {
 }
 
 /// Sends a message to all other workers of the cluster that can read it. Returns their stores, and this one.
-fn broadcast(post: &mut impl Post, message: &PubSubMessage) -> Vec<StoreId> {
-    let mut stores = post.peers();
-    stores.retain(|store| post.peer_knows(*store, Feature::Probes));
+fn broadcast(io: &mut impl WorkerIo, message: &PubSubMessage) -> Vec<StoreId> {
+    let mut stores = io.peers();
+    stores.retain(|store| io.peer_knows(*store, Feature::Probes));
     for store in &stores {
-        send(post, *store, message.clone());
+        send(io, *store, message.clone());
     }
-    tell_workers(post, message);
-    stores.push(post.id());
+    tell_workers(io, message);
+    stores.push(io.id());
     stores
 }
 
@@ -82,27 +82,27 @@ impl Listening {
     /// Disconnects the subscribers if [`Gaps::advance`] finds a gap (E5).
     pub(super) fn check_gap(
         &mut self,
-        post: &mut impl Post,
+        io: &mut impl WorkerIo,
         shard: ShardId,
         after: EntryMark,
         through: (Term, Index),
     ) {
         if self.topics > 0 && self.gaps.advance(shard, after, through) {
-            self.report_loss(post);
+            self.report_loss(io);
         }
     }
 
     /// Disconnects the subscribers if [`Gaps::advance_unchained`] finds a gap (E5).
-    pub(super) fn check_unchained(&mut self, post: &mut impl Post, shard: ShardId, through: (Term, Index)) {
+    pub(super) fn check_unchained(&mut self, io: &mut impl WorkerIo, shard: ShardId, through: (Term, Index)) {
         if self.topics > 0 && self.gaps.advance_unchained(shard, through) {
-            self.report_loss(post);
+            self.report_loss(io);
         }
     }
 
     /// E5: a store of an older version cannot say what it published while disconnected, so messages count as lost.
-    pub(super) fn peer_up(&mut self, post: &mut impl Post, store: StoreId) {
-        if self.topics > 0 && !post.peer_knows(store, Feature::Probes) {
-            self.report_loss(post);
+    pub(super) fn peer_up(&mut self, io: &mut impl WorkerIo, store: StoreId) {
+        if self.topics > 0 && !io.peer_knows(store, Feature::Probes) {
+            self.report_loss(io);
         }
     }
 
@@ -111,9 +111,9 @@ impl Listening {
         self.confirmations.is_open(self.opened_us)
     }
 
-    fn report_loss(&mut self, post: &mut impl Post) {
+    fn report_loss(&mut self, io: &mut impl WorkerIo) {
         if !self.is_opening() {
-            self.inbox.close(post);
+            self.inbox.close(io);
         }
     }
 
@@ -124,45 +124,45 @@ impl Listening {
     /// Takes an entry that this worker has not had yet.
     pub(super) fn take_entry(
         &mut self,
-        post: &mut impl Post,
+        io: &mut impl WorkerIo,
         now_us: u64,
         published: Published,
         sending: Option<Sending>,
     ) {
         if let [Publication::Overdue(store)] = published.publications[..] {
-            if store == post.id() {
-                self.inbox.overdue(post, published.shard);
+            if store == io.id() {
+                self.inbox.overdue(io, published.shard);
             }
             return;
         }
-        self.take_reads(post, &published.publications);
+        self.take_reads(io, &published.publications);
         let times = (now_us, self.confirmations.confirmed_us);
-        self.inbox.take(post, times, published, sending);
+        self.inbox.take(io, times, published, sending);
     }
 
-    pub(super) fn peer_down(&mut self, post: &mut impl Post, store: StoreId) {
-        self.check_sources(post, |sources| sources.peer_down(store));
+    pub(super) fn peer_down(&mut self, io: &mut impl WorkerIo, store: StoreId) {
+        self.check_sources(io, |sources| sources.peer_down(store));
         self.inbox.peer_down(store);
         self.confirmations.peer_down(store);
-        self.answer_confirmed(post);
+        self.answer_confirmed(io);
     }
 
     /// Invalidates all tracked keys if `has_missed` finds that a change may have gone unreported (E7).
-    fn check_sources(&mut self, post: &mut impl Post, has_missed: impl FnOnce(&mut KeySources) -> bool) {
+    fn check_sources(&mut self, io: &mut impl WorkerIo, has_missed: impl FnOnce(&mut KeySources) -> bool) {
         if self.sources.as_mut().is_some_and(has_missed) {
-            post.notify(Notice::AllChanged);
+            io.notify(Notice::AllChanged);
         }
     }
 
-    fn answer_confirmed(&mut self, post: &mut impl Post) {
+    fn answer_confirmed(&mut self, io: &mut impl WorkerIo) {
         while let Some(id) = self.confirmations.next_confirmed() {
-            post.confirm(id);
+            io.confirm(id);
         }
     }
 
     fn take_report(
         &mut self,
-        post: &mut impl Post,
+        io: &mut impl WorkerIo,
         source: Source,
         number: u64,
         notices: impl FnOnce() -> Option<Vec<Notice>>,
@@ -170,8 +170,8 @@ impl Listening {
         let Some(sources) = &mut self.sources else { return };
         let has_missed = sources.reported(source, number);
         match notices().filter(|_| !has_missed) {
-            Some(notices) => notices.into_iter().for_each(|notice| post.notify(notice)),
-            None => post.notify(Notice::AllChanged),
+            Some(notices) => notices.into_iter().for_each(|notice| io.notify(notice)),
+            None => io.notify(Notice::AllChanged),
         }
     }
 }
@@ -179,8 +179,8 @@ impl Listening {
 /// Sending probes and handling echoes.
 impl Listening {
     /// Records that `now` clients of this worker subscribe to a topic. Returns the previous count.
-    pub(super) fn subscribed(&mut self, post: &mut impl Post, topic: &Topic, now: u32) -> u32 {
-        self.inbox.subscribed(post, topic, now, self.sent_us)
+    pub(super) fn subscribed(&mut self, io: &mut impl WorkerIo, topic: &Topic, now: u32) -> u32 {
+        self.inbox.subscribed(io, topic, now, self.sent_us)
     }
 
     /// Whether messages need a lease before the next routine probe.
@@ -190,61 +190,67 @@ impl Listening {
     }
 
     /// Updates the number of subscribed topics, and starts gap detection at the first one.
-    pub(super) fn count_topic(&mut self, post: &mut impl Post, here: &Here<'_>, before: u32, now: u32) {
+    pub(super) fn count_topic(
+        &mut self,
+        io: &mut impl WorkerIo,
+        local: &WorkerState<'_>,
+        before: u32,
+        now: u32,
+    ) {
         let is_first = self.topics == 0 && now > 0;
         self.topics = self.topics + usize::from(now > 0) - usize::from(before > 0);
         if is_first {
             self.gaps = Gaps::default();
-            self.probe(post, here, Occasion::FirstSubscriber);
+            self.probe(io, local, Occasion::FirstSubscriber);
         }
     }
 
     /// Sets whether any client of this worker tracks keys.
-    pub(crate) fn track(&mut self, post: &mut impl Post, here: &Here<'_>, is_on: bool) {
+    pub(crate) fn track(&mut self, io: &mut impl WorkerIo, local: &WorkerState<'_>, is_on: bool) {
         if is_on != self.sources.is_some() {
             self.sources = is_on.then(KeySources::default);
-            self.probe_replicas(post, here);
+            self.probe_replicas(io, local);
         }
     }
 
     /// Sends a probe, and answers the request `id` once all workers have echoed it (E4).
-    pub(crate) fn confirm(&mut self, post: &mut impl Post, here: &Here<'_>, id: RequestId) {
-        self.probe(post, here, Occasion::Confirm(id));
+    pub(crate) fn confirm(&mut self, io: &mut impl WorkerIo, local: &WorkerState<'_>, id: RequestId) {
+        self.probe(io, local, Occasion::Confirm(id));
     }
 
     /// Asks how far the replicas have come, if any client here needs to know.
-    pub(crate) fn probe_replicas(&mut self, post: &mut impl Post, here: &Here<'_>) {
+    pub(crate) fn probe_replicas(&mut self, io: &mut impl WorkerIo, local: &WorkerState<'_>) {
         self.inbox.wants_probe = false;
         if self.topics > 0 || self.sources.is_some() {
-            self.probe(post, here, Occasion::Routine);
+            self.probe(io, local, Occasion::Routine);
         }
     }
 
-    pub(super) fn tick(&mut self, post: &mut impl Post, here: &Here<'_>) {
-        let timeout_us = post.election_timeout_us();
-        let ago_us = |timeouts: u64| here.now_us.saturating_sub(timeouts * timeout_us);
-        if here.now_us >= self.due_us {
-            self.due_us = here.now_us + timeout_us;
-            self.probe_replicas(post, here);
+    pub(super) fn tick(&mut self, io: &mut impl WorkerIo, local: &WorkerState<'_>) {
+        let timeout_us = io.election_timeout_us();
+        let ago_us = |timeouts: u64| local.now_us.saturating_sub(timeouts * timeout_us);
+        if local.now_us >= self.due_us {
+            self.due_us = local.now_us + timeout_us;
+            self.probe_replicas(io, local);
             let since_us = ago_us(SILENT_TIMEOUTS);
-            self.check_sources(post, |sources| sources.is_silent_since(since_us, &(here.spans)()));
+            self.check_sources(io, |sources| sources.is_silent_since(since_us, &(local.spans)()));
         }
-        self.inbox.tick(post, here.now_us);
+        self.inbox.tick(io, local.now_us);
         self.feed.forget_before(ago_us(FEED_TIMEOUTS));
         self.confirmations.give_up_before(ago_us(CONFIRM_TIMEOUTS));
-        self.answer_confirmed(post);
+        self.answer_confirmed(io);
     }
 
-    fn probe(&mut self, post: &mut impl Post, here: &Here<'_>, occasion: Occasion) {
-        let sent_us = here.now_us.max(self.sent_us + 1);
+    fn probe(&mut self, io: &mut impl WorkerIo, local: &WorkerState<'_>, occasion: Occasion) {
+        let sent_us = local.now_us.max(self.sent_us + 1);
         self.sent_us = sent_us;
         let probe = Probe {
-            worker: post.place().0,
+            worker: io.place().0,
             sent_us,
             wants_shards: !matches!(occasion, Occasion::Confirm(_)),
             wants_keys: self.sources.is_some(),
         };
-        let stores = broadcast(post, &PubSubMessage::Probe(probe));
+        let stores = broadcast(io, &PubSubMessage::Probe(probe));
         match occasion {
             Occasion::Routine => {}
             Occasion::FirstSubscriber => {
@@ -253,27 +259,33 @@ impl Listening {
             }
             Occasion::Confirm(id) => self.confirmations.begin(sent_us, stores, Some(id)),
         }
-        let own = post.id();
-        let echo = self.echo(post, here, own, probe);
+        let own = io.id();
+        let echo = self.echo(io, local, own, probe);
         // The entries of this worker's own leaders arrive before their writes are answered, whatever else happens.
-        self.take_echo(post, own, &echo, true);
+        self.take_echo(io, own, &echo, true);
     }
 
-    pub(super) fn take_echo(&mut self, post: &mut impl Post, from: StoreId, echo: &Echo, grants_lease: bool) {
+    pub(super) fn take_echo(
+        &mut self,
+        io: &mut impl WorkerIo,
+        from: StoreId,
+        echo: &Echo,
+        grants_lease: bool,
+    ) {
         for progress in &echo.shards {
-            self.take_progress(post, progress);
+            self.take_progress(io, progress);
         }
-        self.inbox.echoed(post, from, echo, grants_lease);
-        self.check_sources(post, |sources| sources.echoed(from, echo));
+        self.inbox.echoed(io, from, echo, grants_lease);
+        self.check_sources(io, |sources| sources.echoed(from, echo));
         self.confirmations.answered(from, echo);
-        self.answer_confirmed(post);
+        self.answer_confirmed(io);
     }
 
-    pub(super) fn take_progress(&mut self, post: &mut impl Post, replica: &ShardProgress) {
+    pub(super) fn take_progress(&mut self, io: &mut impl WorkerIo, replica: &ShardProgress) {
         let through = (replica.term, replica.applied);
         // Before the first confirmation a follower's progress is accepted too, in case its shard has no leader.
         if replica.leads || self.is_opening() {
-            self.check_gap(post, replica.shard, replica.published, through);
+            self.check_gap(io, replica.shard, replica.published, through);
         } else {
             self.gaps.skip(replica.shard, replica.published, through);
         }
@@ -281,7 +293,7 @@ impl Listening {
 
     /// Tells the driver which keys an entry's scripts have read, for tracking (E8). All reads of an entry have the same
     /// client.
-    fn take_reads(&self, post: &mut impl Post, publications: &[Publication]) {
+    fn take_reads(&self, io: &mut impl WorkerIo, publications: &[Publication]) {
         let reads = publications.iter().filter_map(|publication| match publication {
             Publication::Read { client, key } => Some((*client, key)),
             Publication::Message { .. } | Publication::KeyEvent { .. } | Publication::Overdue(_) => None,
@@ -290,24 +302,24 @@ impl Listening {
             && let Some((client, _)) = reads.clone().next()
         {
             let keys = reads.map(|(_, key)| key.clone()).collect();
-            post.notify(Notice::KeysRead { client, keys });
+            io.notify(Notice::KeysRead { client, keys });
         }
     }
 
     pub(super) fn take_changed(
         &mut self,
-        post: &mut impl Post,
-        here: &Here<'_>,
+        io: &mut impl WorkerIo,
+        local: &WorkerState<'_>,
         source: Source,
         number: u64,
         entries: Option<Vec<ChangedKeys>>,
     ) {
         let notice = |entry: ChangedKeys| Notice::KeysChanged {
             keys: entry.keys,
-            by: entry.forward.and_then(here.forwarded_as),
+            by: entry.forward.and_then(local.forwarded_as),
         };
         let notices = || Some(entries?.into_iter().map(notice).collect());
-        self.take_report(post, source, number, notices);
+        self.take_report(io, source, number, notices);
     }
 }
 
@@ -315,33 +327,33 @@ impl Listening {
 impl Listening {
     pub(super) fn take_probe(
         &mut self,
-        post: &mut impl Post,
-        here: &Here<'_>,
+        io: &mut impl WorkerIo,
+        local: &WorkerState<'_>,
         from: StoreId,
         probe: Probe,
         grants_lease: bool,
     ) {
-        let echo = self.echo(post, here, from, probe);
+        let echo = self.echo(io, local, from, probe);
         let echo = if grants_lease {
             PubSubMessage::EchoWithLease(echo)
         } else {
             PubSubMessage::Echo(echo)
         };
-        post.send_back(from, PeerMessage::PubSub(Box::new(echo)));
+        io.send_back(from, PeerMessage::PubSub(Box::new(echo)));
     }
 
-    fn echo(&mut self, post: &impl Post, here: &Here<'_>, to: StoreId, probe: Probe) -> Echo {
+    fn echo(&mut self, io: &impl WorkerIo, local: &WorkerState<'_>, to: StoreId, probe: Probe) -> Echo {
         let feed = &mut self.feed;
         if probe.wants_keys {
-            feed.asked(to, here.now_us);
+            feed.asked(to, local.now_us);
         }
-        let (worker, workers) = post.place();
+        let (worker, workers) = io.place();
         let mut shards = if probe.wants_shards {
-            (here.replicas)()
+            (local.replicas)()
         } else {
             Vec::new()
         };
-        if to != post.id() && !post.peer_knows(to, Feature::MessageOrder) {
+        if to != io.id() && !io.peer_knows(to, Feature::MessageOrder) {
             // An older store would take the coordinator for a shard with keys.
             shards.retain(|replica| replica.span.as_unsplittable() != Some(Unsplittable::Coordinator));
         }
@@ -356,9 +368,9 @@ impl Listening {
 
     /// Broadcasts a leader's progress before a transfer. Its successor may have installed a snapshot since the last
     /// probe, and then cannot tell whether the entries in it published anything.
-    pub(super) fn announce(&mut self, post: &mut impl Post, progress: ShardProgress) {
-        self.take_progress(post, &progress);
-        broadcast(post, &PubSubMessage::Handover(progress));
+    pub(super) fn announce(&mut self, io: &mut impl WorkerIo, progress: ShardProgress) {
+        self.take_progress(io, &progress);
+        broadcast(io, &PubSubMessage::Handover(progress));
     }
 
     /// Whether leaders are to note the keys that they change.
@@ -368,11 +380,11 @@ impl Listening {
     }
 
     /// Reports changed keys, after their rows are written and before any of the writes is answered (E6).
-    pub(crate) fn report(&mut self, post: &mut impl Post, report: &Report) {
+    pub(crate) fn report(&mut self, io: &mut impl WorkerIo, report: &Report) {
         if report.is_empty() {
             return;
         }
-        let worker = post.place().0;
+        let worker = io.place().0;
         for (store, number) in self.feed.next_numbers() {
             let entries = report.entries_for(store);
             let message = PubSubMessage::Changed {
@@ -380,11 +392,11 @@ impl Listening {
                 number,
                 entries,
             };
-            if store == post.id() {
-                tell_workers(post, &message);
-                self.take_report(post, (store, worker), number, || report.notices());
+            if store == io.id() {
+                tell_workers(io, &message);
+                self.take_report(io, (store, worker), number, || report.notices());
             } else {
-                post.send_if_known(store, Feature::Probes, PeerMessage::PubSub(Box::new(message)));
+                io.send_if_known(store, Feature::Probes, PeerMessage::PubSub(Box::new(message)));
             }
         }
     }

@@ -25,7 +25,7 @@ const LATE_TICKS: u32 = 3;
 /// The receipts that this worker's shards wait for. A receipt request is identified by its send time.
 #[derive(Debug, Default)]
 pub(crate) struct Receipts {
-    stores: BTreeMap<StoreId, Listener>,
+    stores: BTreeMap<StoreId, SubscriberStore>,
     /// Each shard's waits, oldest first. No queue is empty, and its first wait still lacks a receipt.
     waits: BTreeMap<ShardId, VecDeque<Wait>>,
     /// The send time of the last request.
@@ -42,7 +42,7 @@ pub(crate) struct Receipts {
 
 /// A store that has had subscribers.
 #[derive(Debug, Default)]
-struct Listener {
+struct SubscriberStore {
     /// The last request that each of the store's workers has answered.
     workers: Vec<u64>,
     /// The requests that some worker has not answered, oldest first. Empty while the store is overdue.
@@ -209,8 +209,8 @@ impl Receipts {
         if !std::mem::take(&mut self.may_need_entry) {
             return due;
         }
-        for (store, listener) in &mut self.stores {
-            let Some(overdue) = &mut listener.overdue else {
+        for (store, subscriber) in &mut self.stores {
+            let Some(overdue) = &mut subscriber.overdue else {
                 continue;
             };
             for (shard, waits) in &self.waits {
@@ -250,9 +250,9 @@ impl Receipts {
         let sent_us = now_us.max(self.asked_us + 1);
         self.asked_us = sent_us;
         let request = |store: StoreId| {
-            let listener = self.stores.entry(store).or_default();
-            if listener.overdue.is_none() {
-                listener.open.push_back(sent_us);
+            let subscriber = self.stores.entry(store).or_default();
+            if subscriber.overdue.is_none() {
+                subscriber.open.push_back(sent_us);
             }
             let awaited = |(shard, waits): (&ShardId, &VecDeque<Wait>)| {
                 let newest = waits.iter().rfind(|wait| wait.stores.contains(&store))?;
@@ -273,23 +273,23 @@ impl Receipts {
     }
 
     pub(super) fn received(&mut self, from: StoreId, receipt: &Receipt, now_us: u64, timeout_us: u64) {
-        let Some(listener) = self.stores.get_mut(&from) else {
+        let Some(subscriber) = self.stores.get_mut(&from) else {
             return;
         };
-        listener.workers.resize(receipt.workers.into(), 0);
-        let Some(last_us) = listener.workers.get_mut(usize::from(receipt.worker)) else {
+        subscriber.workers.resize(receipt.workers.into(), 0);
+        let Some(last_us) = subscriber.workers.get_mut(usize::from(receipt.worker)) else {
             return;
         };
         *last_us = receipt.sent_us.max(*last_us);
-        let answered_us = listener.workers.iter().min().copied().unwrap_or(0);
+        let answered_us = subscriber.workers.iter().min().copied().unwrap_or(0);
         if answered_us < receipt.sent_us {
             return;
         }
-        let answered = listener.open.partition_point(|sent_us| *sent_us <= answered_us);
-        listener.open.drain(..answered);
+        let answered = subscriber.open.partition_point(|sent_us| *sent_us <= answered_us);
+        subscriber.open.drain(..answered);
         // Only a prompt receipt ends the overdue state: a store that still lags would soon stall the writers again.
         if answered_us + timeout_us > now_us {
-            listener.overdue = None;
+            subscriber.overdue = None;
         }
         for wait in self.waits.values_mut().flatten() {
             if wait.after_us < answered_us {
@@ -301,42 +301,44 @@ impl Receipts {
 
     /// Whether this worker can guarantee to wait for a store throughout the next election timeout (E10).
     pub(super) fn grants_lease(&self, store: StoreId, now_us: u64, timeout_us: u64) -> bool {
-        self.stores.get(&store).is_none_or(|listener| {
-            let oldest_us = listener.open.front();
-            listener.overdue.is_none() && oldest_us.is_none_or(|sent_us| sent_us + timeout_us > now_us)
+        self.stores.get(&store).is_none_or(|subscriber| {
+            let oldest_us = subscriber.open.front();
+            subscriber.overdue.is_none() && oldest_us.is_none_or(|sent_us| sent_us + timeout_us > now_us)
         })
     }
 
     pub(super) fn peer_up(&mut self, store: StoreId) {
-        if let Some(listener) = self.stores.get_mut(&store) {
-            (listener.down_us, listener.workers) = (None, Vec::new());
+        if let Some(subscriber) = self.stores.get_mut(&store) {
+            (subscriber.down_us, subscriber.workers) = (None, Vec::new());
             self.to_ask.insert(store);
         }
     }
 
     /// Starts tracking a store with subscribers whose connection has ended, so that it can become overdue.
-    pub(super) fn listener_down(&mut self, store: StoreId) {
+    pub(super) fn subscriber_down(&mut self, store: StoreId) {
         self.stores.entry(store).or_default();
     }
 
     /// Marks the stores that are overdue, and schedules a new request to each store that owes a receipt.
     pub(super) fn tick(&mut self, now_us: u64, timeout_us: u64, is_connected: impl Fn(StoreId) -> bool) {
-        for (store, listener) in &mut self.stores {
+        for (store, subscriber) in &mut self.stores {
             let is_connected = is_connected(*store);
             // A disconnected store gets no new lease, so its last one has expired after one election timeout.
-            let is_gone = !is_connected && *listener.down_us.get_or_insert(now_us) + timeout_us <= now_us;
-            let oldest_us = listener.open.front();
+            let is_gone = !is_connected && *subscriber.down_us.get_or_insert(now_us) + timeout_us <= now_us;
+            let oldest_us = subscriber.open.front();
             let is_late = oldest_us.is_some_and(|sent_us| sent_us + OVERDUE_TIMEOUTS * timeout_us <= now_us);
-            listener.late_ticks = if is_late { listener.late_ticks + 1 } else { 0 };
-            if is_gone || listener.late_ticks >= LATE_TICKS {
-                listener.overdue.get_or_insert_default();
-                listener.open.clear();
+            subscriber.late_ticks = if is_late { subscriber.late_ticks + 1 } else { 0 };
+            if is_gone || subscriber.late_ticks >= LATE_TICKS {
+                subscriber.overdue.get_or_insert_default();
+                subscriber.open.clear();
             }
-            let is_overdue = listener.overdue.is_some();
+            let is_overdue = subscriber.overdue.is_some();
             self.may_need_entry |= is_overdue && !self.waits.is_empty();
             let mut waits = self.waits.values().flatten();
             if is_connected
-                && (is_overdue || !listener.open.is_empty() || waits.any(|wait| wait.stores.contains(store)))
+                && (is_overdue
+                    || !subscriber.open.is_empty()
+                    || waits.any(|wait| wait.stores.contains(store)))
             {
                 self.to_ask.insert(*store);
             }

@@ -14,7 +14,7 @@ const STEP_ROWS: u64 = 8;
 const STEPS_MIN: u64 = 8;
 
 #[derive(Default)]
-pub(super) struct ApplyLine {
+pub(super) struct ApplyQueue {
     /// The shards that have entries to apply. A shard that has used its share goes to the back.
     shards: VecDeque<ShardId>,
     spent_rows: u64,
@@ -22,7 +22,7 @@ pub(super) struct ApplyLine {
     pub(super) stepped: Vec<usize>,
 }
 
-impl ApplyLine {
+impl ApplyQueue {
     pub(super) fn begin_turn(&mut self) {
         self.spent_rows = 0;
     }
@@ -30,8 +30,8 @@ impl ApplyLine {
     /// Queues a replica if it can make progress and is not queued yet.
     #[inline]
     pub(super) fn offer(&mut self, replica: &mut Replica) {
-        if !replica.backlog.is_in_line && replica.backlog.can_go_on() {
-            replica.backlog.is_in_line = true;
+        if !replica.backlog.is_queued_to_apply && replica.backlog.can_go_on() {
+            replica.backlog.is_queued_to_apply = true;
             self.shards.push_back(replica.descriptor().shard);
         }
     }
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     /// The shards that get a step in one turn, if each spends its share, or `rows` if that is more.
-    fn turn(line: &mut ApplyLine, rows: u64) -> Vec<u64> {
+    fn turn(line: &mut ApplyQueue, rows: u64) -> Vec<u64> {
         let mut served = Vec::new();
         line.begin_turn();
         while let Some((shard, share)) = line.next(&StoreOptions::default()) {
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn busy_shards_share_a_turn_and_those_left_out_come_first_in_the_next() {
-        let mut line = ApplyLine::default();
+        let mut line = ApplyQueue::default();
         line.shards.extend((1..=6).map(ShardId));
         assert_eq!(turn(&mut line, 0), [1, 2, 3, 4, 5, 6]);
         let most = StoreOptions::default().work_rows_max;

@@ -25,7 +25,7 @@ const IDLE_TICKS_MAX: u32 = 100;
 /// Tracks which slots have changed since which version. `None`, and free for writes, while there are no optimistic
 /// reads.
 #[derive(Debug, Default)]
-pub(crate) struct Looks(Option<Table>);
+pub(crate) struct OptimisticReads(Option<Table>);
 
 #[derive(Debug)]
 struct Table {
@@ -39,22 +39,22 @@ struct Table {
     idle_ticks: u32,
 }
 
-impl Looks {
+impl OptimisticReads {
     /// Serves an optimistic read. Writes after its snapshot are tracked.
-    pub(crate) fn first(
+    pub(crate) fn read(
         &mut self,
         engine: &dyn Engine,
         shard: &ShardState<'_>,
         time: ReadTime,
-        look: &OptimisticRead,
+        request: &OptimisticRead,
     ) -> Box<Reading> {
         let (mark, spaces) = (self.mark(shard), shard.descriptor.spaces());
         let query_of = |key: Bytes| match () {
             () if !shard.descriptor.has_slot(kv::slot_of(&key)) => None,
-            () if look.wants_values => Some(Query::Get { key }),
+            () if request.wants_values => Some(Query::Get { key }),
             () => Some(Query::Exists { key }),
         };
-        let queries: Vec<_> = look.keys.iter().cloned().map(query_of).collect();
+        let queries: Vec<_> = request.keys.iter().cloned().map(query_of).collect();
         Reading::now(engine, move |view| {
             let (mut answers, mut bytes, mut counts) = (vec![None; queries.len()], 0, KeyCounts::default());
             for (query, place) in queries.iter().zip(&mut answers) {
@@ -96,8 +96,8 @@ impl Looks {
     }
 
     /// Validates an optimistic read: OK if none of its slots has changed since its version, and otherwise nil.
-    pub(crate) fn second(&self, shard: &ShardState<'_>, look: &ValidateRead) -> Answer {
-        let mark = look.mark;
+    pub(crate) fn validate(&self, shard: &ShardState<'_>, request: &ValidateRead) -> Answer {
+        let mark = request.mark;
         // In another term, a Raft snapshot may have brought untracked changes.
         let knows = |table: &&Table| {
             (mark.shard, mark.term) == (table.first.shard, table.first.term)
@@ -105,7 +105,7 @@ impl Looks {
                 && mark.index >= table.first.index
         };
         let is_unchanged = self.0.as_ref().filter(knows).is_some_and(|table| {
-            look.slots.iter().all(|slot| {
+            request.slots.iter().all(|slot| {
                 shard.descriptor.has_slot(*slot)
                     && table.outdated[usize::from(slot - table.slots.start)] < mark.index
             })

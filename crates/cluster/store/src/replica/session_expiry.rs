@@ -21,12 +21,12 @@ const SEARCH_AFTER_MS: u64 = 10_000;
 
 impl Replica {
     /// When the oldest session expires. If that is unknown, returns `None` and makes the next tick look it up.
-    pub(super) fn next_forgetting_ms(&mut self) -> Option<u64> {
-        match self.forgetting.first_end {
+    pub(super) fn next_session_expiry_ms(&mut self) -> Option<u64> {
+        match self.session_expiry.first_end {
             _ if self.sessions.sessions == 0 => Some(u64::MAX),
             Some((index, end_ms)) if index == self.applied.index => Some(end_ms),
             _ => {
-                self.forgetting.none_due = None;
+                self.session_expiry.none_due = None;
                 None
             }
         }
@@ -42,7 +42,7 @@ impl Replica {
         let totals = &self.sessions;
         if totals.sessions == 0
             || !self.serves()
-            || self.forgetting.is_under_way
+            || self.session_expiry.is_under_way
             || self.raft.transferring_to().is_some()
         {
             return Ok(());
@@ -58,11 +58,14 @@ impl Replica {
             space,
             until_ms: now_ms,
         };
-        if has_room && now.is_covered_by(self.forgetting.none_due) && !self.forgetting.search.is_under_way() {
+        if has_room
+            && now.is_covered_by(self.session_expiry.none_due)
+            && !self.session_expiry.search.is_under_way()
+        {
             return Ok(());
         }
         let (index, ttl_ms) = (self.applied.index, host.options.session_ttl_ms);
-        let found = self.forgetting.search.run(host, move |rows| {
+        let found = self.session_expiry.search.run(host, move |rows| {
             // Usually it is enough to look at the oldest session.
             let first = sessions::oldest(rows, space, 1, 1)?
                 .first()
@@ -84,12 +87,12 @@ impl Replica {
             None => {}
             Some((index, end_ms, clients)) if clients.is_empty() => {
                 let until_ms = end_ms.min(now_ms.saturating_add(SEARCH_AFTER_MS));
-                self.forgetting.none_due = Some(NothingDue { until_ms, ..now });
-                self.forgetting.first_end = Some((index, end_ms));
+                self.session_expiry.none_due = Some(NothingDue { until_ms, ..now });
+                self.session_expiry.first_end = Some((index, end_ms));
             }
             Some((.., clients)) => {
-                self.forgetting.is_under_way = true;
-                self.take_sweep(host, times, Op::ExpireSessions { clients });
+                self.session_expiry.is_under_way = true;
+                self.take_background_write(host, times, Op::ExpireSessions { clients });
             }
         }
         Ok(())

@@ -23,7 +23,7 @@ pub(super) fn lines_of(wait: &Wait) -> impl Iterator<Item = Line> {
 }
 
 #[derive(Debug)]
-pub(super) struct Promise {
+pub(super) struct Reservation {
     pub(super) wait: Arc<Wait>,
     pub(super) until_us: u64,
     /// The client's node, unless it is this one.
@@ -39,25 +39,25 @@ enum Pop {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Promises {
+pub(crate) struct Reservations {
     /// The reservations, oldest first.
-    given: Vec<Promise>,
+    given: Vec<Reservation>,
     /// Waiting pops whose reservation has ended.
     freed: Vec<QueuedWrite>,
 }
 
-impl Promises {
+impl Reservations {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.given.is_empty() && self.freed.is_empty()
     }
 
-    pub(super) fn given(&self) -> &[Promise] {
+    pub(super) fn given(&self) -> &[Reservation] {
         &self.given
     }
 
     pub(super) fn give(&mut self, wait: Arc<Wait>, until_us: u64, store: Option<StoreId>) {
-        self.given.push(Promise {
+        self.given.push(Reservation {
             wait,
             until_us,
             store,
@@ -66,11 +66,11 @@ impl Promises {
     }
 
     /// Ends the chosen reservations. Returns their lines.
-    pub(super) fn end(&mut self, which: impl Fn(&Promise) -> bool) -> Vec<Line> {
+    pub(super) fn end(&mut self, which: impl Fn(&Reservation) -> bool) -> Vec<Line> {
         let mut lines = Vec::new();
-        for promise in self.given.extract_if(.., |promise| which(promise)) {
-            lines.extend(lines_of(&promise.wait));
-            if let Pop::Waiting(pop) = promise.pop {
+        for reservation in self.given.extract_if(.., |reservation| which(reservation)) {
+            lines.extend(lines_of(&reservation.wait));
+            if let Pop::Waiting(pop) = reservation.pop {
                 self.freed.push(*pop);
             }
         }
@@ -80,13 +80,13 @@ impl Promises {
     /// Keeps a write if it is the pop for a reservation. Returns any other write.
     pub(crate) fn intercept(&mut self, write: QueuedWrite) -> Option<QueuedWrite> {
         let seed = write.op.commands().map(|(_, run)| run.seed);
-        let awaits = |promise: &&mut Promise| {
-            Some(promise.wait.run.seed) == seed && matches!(promise.pop, Pop::Awaited)
+        let awaits = |reservation: &&mut Reservation| {
+            Some(reservation.wait.run.seed) == seed && matches!(reservation.pop, Pop::Awaited)
         };
-        let Some(promise) = self.given.iter_mut().find(awaits) else {
+        let Some(reservation) = self.given.iter_mut().find(awaits) else {
             return Some(write);
         };
-        promise.pop = Pop::Waiting(Box::new(write));
+        reservation.pop = Pop::Waiting(Box::new(write));
         None
     }
 
@@ -96,16 +96,16 @@ impl Promises {
         let last = self
             .given
             .iter()
-            .rposition(|promise| matches!(promise.pop, Pop::Waiting(_)));
+            .rposition(|reservation| matches!(reservation.pop, Pop::Waiting(_)));
         let mut taken_lines = BTreeSet::new();
-        for promise in self.given.iter_mut().take(last.map_or(0, |last| last + 1)) {
+        for reservation in self.given.iter_mut().take(last.map_or(0, |last| last + 1)) {
             let is_first = |wait| lines_of(wait).all(|line| !taken_lines.contains(&line));
-            match std::mem::replace(&mut promise.pop, Pop::Passed) {
+            match std::mem::replace(&mut reservation.pop, Pop::Passed) {
                 Pop::Passed => {}
-                Pop::Waiting(pop) if is_first(&promise.wait) => due.push(*pop),
+                Pop::Waiting(pop) if is_first(&reservation.wait) => due.push(*pop),
                 pop => {
-                    promise.pop = pop;
-                    taken_lines.extend(lines_of(&promise.wait));
+                    reservation.pop = pop;
+                    taken_lines.extend(lines_of(&reservation.wait));
                 }
             }
         }
@@ -118,10 +118,10 @@ impl Promises {
             .freed
             .extract_if(.., |pop| pop.has_expired(timeouts))
             .collect();
-        for promise in &mut self.given {
-            match std::mem::replace(&mut promise.pop, Pop::Awaited) {
+        for reservation in &mut self.given {
+            match std::mem::replace(&mut reservation.pop, Pop::Awaited) {
                 Pop::Waiting(pop) if pop.has_expired(timeouts) => expired.push(*pop),
-                pop => promise.pop = pop,
+                pop => reservation.pop = pop,
             }
         }
         expired.into_iter()

@@ -8,7 +8,7 @@ use crate::model;
 use crate::records::descriptor::Descriptor;
 
 /// The result of executing a split entry: the two shards, or why the split is refused.
-pub(crate) struct Division {
+pub(crate) struct PreparedSplit {
     pub(crate) stamp_ms: u64,
     pub(crate) halves: Result<Halves, CommandError>,
 }

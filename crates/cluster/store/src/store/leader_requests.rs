@@ -12,7 +12,7 @@ use crate::api::{ClientOutcome, ClientRequest, Refusal};
 use crate::error::StoreError;
 use crate::membership::manage::manage;
 use crate::model::{self, Admission};
-use crate::pending::routed::Room;
+use crate::pending::routed::AnswerLimit;
 use crate::pending::waiters::{NewWrite, PendingRead, Waiter};
 use crate::pending::waiting::Waiting;
 use crate::requests::ForLeader;
@@ -34,15 +34,15 @@ impl Store {
         }
         match self
             .requests
-            .arrive(&mut self.host, &self.shards, times, request, Room::Any)
+            .arrive(&mut self.host, &self.shards, times, request, AnswerLimit::Any)
         {
-            Some(request) => self.lead(times, request),
+            Some(request) => self.take_as_leader(times, request),
             None => Ok(()),
         }
     }
 
     /// Takes a request for a shard that this store leads.
-    pub(super) fn lead(&mut self, times: Times, request: ForLeader) -> Result<(), StoreError> {
+    pub(super) fn take_as_leader(&mut self, times: Times, request: ForLeader) -> Result<(), StoreError> {
         if self.shards[request.at].model.coordinates(&request.body) {
             self.ask_coordinator(times, request);
             return Ok(());
@@ -115,7 +115,7 @@ impl Store {
             }
             self.parts()
                 .0
-                .answer_behind_messages(shard, write.waiter, outcome, write.deadline_us);
+                .answer_after_delivery(shard, write.waiter, outcome, write.deadline_us);
             return Ok(());
         }
         let (mut parts, ..) = self.parts();
@@ -142,7 +142,7 @@ impl Store {
             return Ok(());
         }
         self.services.complete(&mut op);
-        replica.take_in_turn(host, times, op, session, write);
+        replica.take_or_queue_write(host, times, op, session, write);
         Ok(())
     }
 

@@ -7,10 +7,10 @@ use quorate_storage::{ShardId, StoreId};
 
 use super::Host;
 use crate::api::{ClientOutcome, Notice, RequestId};
-use crate::model::Post;
+use crate::model::WorkerIo;
 use crate::workers::notes::Note;
 
-impl Post for Host {
+impl WorkerIo for Host {
     fn id(&self) -> StoreId {
         self.process.identity().store
     }

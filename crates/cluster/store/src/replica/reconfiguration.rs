@@ -38,7 +38,7 @@ pub(crate) enum Stage {
 
 /// The state of a replica's splits and membership changes.
 #[derive(Default)]
-pub(crate) struct Changing {
+pub(crate) struct Reconfiguration {
     /// The term and index at which this leader has proposed a split (L3).
     proposed: Option<(Term, Index)>,
     /// The split that this leader is preparing.
@@ -48,12 +48,12 @@ pub(crate) struct Changing {
     /// Remaining ticks in which the replica of a new shard keeps campaigning, because this store led the parent.
     campaign_ticks: u64,
     /// Ticks for which new voters could not be reached (M2).
-    away_ticks: u64,
+    unreachable_ticks: u64,
     /// Until when the leader waits for a replica that is to be removed.
     removal_deadline_us: Option<u64>,
 }
 
-impl Changing {
+impl Reconfiguration {
     /// Adds the bytes of an applied entry.
     pub(crate) fn grow(&mut self, bytes: u64) {
         self.written = self.written.saturating_add(bytes);
@@ -110,13 +110,13 @@ impl Changing {
     }
 
     /// Counts a tick in which new voters are unreachable. Returns the number of such ticks so far.
-    pub(crate) fn count_away(&mut self) -> u64 {
-        self.away_ticks += 1;
-        self.away_ticks
+    pub(crate) fn count_unreachable_tick(&mut self) -> u64 {
+        self.unreachable_ticks += 1;
+        self.unreachable_ticks
     }
 
-    pub(crate) fn forget_away(&mut self) {
-        self.away_ticks = 0;
+    pub(crate) fn reset_unreachable_ticks(&mut self) {
+        self.unreachable_ticks = 0;
     }
 
     /// The deadline for waiting on a replica that is being removed. The first call sets it to `until_us`.
@@ -125,8 +125,8 @@ impl Changing {
     }
 
     /// Clears the timers, because this replica is not driving a membership change.
-    pub(crate) fn rest(&mut self) {
-        self.away_ticks = 0;
+    pub(crate) fn reset_timers(&mut self) {
+        self.unreachable_ticks = 0;
         self.removal_deadline_us = None;
     }
 }

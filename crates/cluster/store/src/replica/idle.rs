@@ -6,12 +6,12 @@ use quorate_raft::{Index, ProgressState, ProgressView, Term};
 use super::lag::Follower;
 use super::stage::Stage;
 use super::steps::is_settled;
-use super::{Mark, Replica};
+use super::{ActivityMark, Replica};
 
 impl Replica {
     #[inline]
     pub(crate) fn is_asleep(&self) -> bool {
-        self.rest.is_asleep
+        self.idle.is_asleep
     }
 
     /// The replica's term and last log index.
@@ -19,8 +19,8 @@ impl Replica {
         (self.raft.term(), self.raft.last_index())
     }
 
-    fn mark(&self) -> Mark {
-        Mark {
+    fn mark(&self) -> ActivityMark {
+        ActivityMark {
             position: self.position(),
             leader: self.raft.leader(),
             served: self.load.served_in_term(),
@@ -40,24 +40,24 @@ impl Replica {
             && matches!(self.stage, Stage::Serving)
             && !self.is_being_rebuilt()
             && self.outage.is_none()
-            && self.changing.plan().is_none()
+            && self.reconfiguration.plan().is_none()
             && is_settled(&descriptor.conf_state, &descriptor.membership)
     }
 
     /// Whether the replica is idle, and nothing has happened since its last tick.
     pub(crate) fn is_undisturbed(&self) -> bool {
-        self.rest.mark == self.mark() && self.is_idle()
+        self.idle.mark == self.mark() && self.is_idle()
     }
 
     /// Counts a tick. Returns for how many consecutive ticks the replica has been undisturbed.
-    pub(crate) fn count_rest(&mut self) -> u64 {
-        self.rest.ticks = if self.is_undisturbed() {
-            self.rest.ticks + 1
+    pub(crate) fn count_undisturbed_tick(&mut self) -> u64 {
+        self.idle.ticks = if self.is_undisturbed() {
+            self.idle.ticks + 1
         } else {
             0
         };
-        self.rest.mark = self.mark();
-        self.rest.ticks
+        self.idle.mark = self.mark();
+        self.idle.ticks
     }
 
     /// Whether this is a leader whose followers have all acknowledged its whole log. They must also have answered since
@@ -81,7 +81,7 @@ impl Replica {
     /// When, by the steady clock, the leader next has keys or sessions to remove. `None` if it has such work, or does
     /// not know (Z4).
     pub(crate) fn next_work_ms(&mut self) -> Option<u64> {
-        let sessions_ms = self.next_forgetting_ms()?;
+        let sessions_ms = self.next_session_expiry_ms()?;
         let (model, shard) = self.lend();
         Some(model.next_work_ms(&shard)?.min(sessions_ms))
     }
@@ -94,19 +94,19 @@ impl Replica {
         );
         self.lease.give_up();
         self.free_buffers();
-        self.load.rest(self.raft.term());
-        self.rest.mark = self.mark();
+        self.load.set_zero(self.raft.term());
+        self.idle.mark = self.mark();
         self.lag.set_caught_up();
-        self.rest.is_asleep = true;
+        self.idle.is_asleep = true;
     }
 
-    pub(crate) fn end_rest(&mut self) {
-        self.rest.ticks = 0;
-        self.rest.is_asleep = false;
+    pub(crate) fn end_hibernation(&mut self) {
+        self.idle.ticks = 0;
+        self.idle.is_asleep = false;
     }
 
     /// Whether term and leader are unchanged since the last tick.
     pub(crate) fn has_same_leader(&self) -> bool {
-        (self.rest.mark.position.0, self.rest.mark.leader) == (self.raft.term(), self.raft.leader())
+        (self.idle.mark.position.0, self.idle.mark.leader) == (self.raft.term(), self.raft.leader())
     }
 }

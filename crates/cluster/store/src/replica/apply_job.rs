@@ -14,7 +14,7 @@ use quorate_raft::Entry;
 use quorate_storage::engine::{PreparedBatch, View};
 
 use super::Replica;
-use super::backlog::{Beside, Ran, Running};
+use super::backlog::{JobOutput, Ran, Running};
 use super::execute::{Attempt, Limits, Run, data_of};
 use super::fetched::{Fetched, Fetching};
 use crate::error::StoreError;
@@ -46,7 +46,7 @@ pub(crate) enum Cause {
 }
 
 /// A job's copy of the replica's state.
-struct Origin {
+struct ReplicaCopy {
     descriptor: Descriptor,
     applied: Applied,
     sessions: SessionTotals,
@@ -55,7 +55,7 @@ struct Origin {
     limits: Limits,
 }
 
-impl Origin {
+impl ReplicaCopy {
     fn run<'a>(&'a self, view: &'a dyn View, model: &'a mut Model) -> Run<'a> {
         Run {
             state: Applying::new(view, None, self.key_events),
@@ -71,7 +71,7 @@ impl Origin {
         }
     }
 
-    fn apply(&self, view: &dyn View, entries: &[Entry]) -> Result<Beside, StoreError> {
+    fn apply(&self, view: &dyn View, entries: &[Entry]) -> Result<JobOutput, StoreError> {
         let (view, mut model) = (
             Budgeted::waiting(view, 0),
             Model::of(&self.descriptor, self.applied),
@@ -84,13 +84,13 @@ impl Origin {
         let base: &dyn View = if model.can_be_undone() { &view } else { &fetching };
         let run = self.run(base, &mut model);
         Ok(match run.attempt(&view, entries.iter(), self.limits, &mut 0)? {
-            Attempt::Done(executed, batch) => Beside::Ran(Box::new(Ran {
+            Attempt::Done(executed, batch) => JobOutput::Ran(Box::new(Ran {
                 executed,
                 summary: Summary::of(&batch.changes),
                 rows: PreparedBatch::new(batch)?,
             })),
-            Attempt::TooLong => Beside::TooLong,
-            Attempt::Lacking => Beside::NeedsMachine(fetched),
+            Attempt::TooLong => JobOutput::TooLong,
+            Attempt::Lacking => JobOutput::NeedsMachine(fetched),
         })
     }
 
@@ -115,7 +115,7 @@ impl Origin {
 impl Replica {
     /// Hands the first entries of the backlog to a job.
     #[cold]
-    pub(crate) fn apply_beside(&mut self, host: &mut Host, key_events: KeyEvents, cause: Cause) {
+    pub(crate) fn apply_in_job(&mut self, host: &mut Host, key_events: KeyEvents, cause: Cause) {
         // Long entries have threads of their own, so that no shard waits for them to get a row from the disk.
         let (kind, entry_rows) = match cause {
             Cause::Cold => (JobKind::Short, host.options.work_rows_max),
@@ -132,11 +132,11 @@ impl Replica {
                 && let Ok(command) = Command::decode(data)
             {
                 bytes += data.len();
-                model::add_trials(command, &mut trials);
+                model::add_prefetches(command, &mut trials);
             }
             entries.push(entry.clone());
         }
-        let origin = Arc::new(Origin {
+        let origin = Arc::new(ReplicaCopy {
             descriptor: self.descriptor.clone(),
             applied: self.applied,
             sessions: self.sessions,
@@ -166,11 +166,11 @@ impl Replica {
 
     /// Starts a job for the lookups that must be done before a run can take effect.
     #[cold]
-    pub(crate) fn look_up_beside(&mut self, host: &mut Host, mut ran: Box<Ran>, lookups: Lookups) {
+    pub(crate) fn look_up_in_job(&mut self, host: &mut Host, mut ran: Box<Ran>, lookups: Lookups) {
         let (view, wake) = (host.engine.snapshot(), Wake::Replica(self.descriptor.shard));
         let result = host.begin_job(JobKind::Short, wake, move || {
             ran.executed.notes.push(lookups.run(&*view)?);
-            Ok(Beside::Ran(ran))
+            Ok(JobOutput::Ran(ran))
         });
         self.backlog.wait_for(Running {
             result,

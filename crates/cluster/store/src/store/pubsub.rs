@@ -6,7 +6,7 @@ use quorate_request::Span;
 
 use super::Store;
 use crate::host::Host;
-use crate::model::{Here, PubSub};
+use crate::model::{PubSub, WorkerState};
 use crate::replica::Replica;
 use crate::time::Times;
 
@@ -14,7 +14,7 @@ impl Store {
     pub(super) fn with_pubsub<T>(
         &mut self,
         times: Times,
-        work: impl FnOnce(&mut PubSub, &mut Host, &Here<'_>) -> T,
+        work: impl FnOnce(&mut PubSub, &mut Host, &WorkerState<'_>) -> T,
     ) -> T {
         let result = self.lend_pubsub(times, work);
         self.host.has_subscribers = self.services.pubsub.keeps_order(&self.host);
@@ -25,10 +25,10 @@ impl Store {
     fn lend_pubsub<T>(
         &mut self,
         times: Times,
-        work: impl FnOnce(&mut PubSub, &mut Host, &Here<'_>) -> T,
+        work: impl FnOnce(&mut PubSub, &mut Host, &WorkerState<'_>) -> T,
     ) -> T {
         let has_order = self.host.knows(Feature::MessageOrder);
-        let here = Here {
+        let here = WorkerState {
             now_us: times.mono_us,
             replicas: &|| {
                 self.shards

@@ -12,17 +12,17 @@ use quorate_model_redis::{self as kv, EntryTime};
 use quorate_proto::{Op, SessionTotals, SessionWrite, Wait};
 use quorate_storage::engine::{EngineError, View};
 
-use super::promises::{Line, lines_of};
+use super::reservations::{Line, lines_of};
 
 /// The most reservations in a shard. Every dry run replays all of them.
-const PROMISES_MAX: usize = 256;
+const RESERVATIONS_MAX: usize = 256;
 
 /// Identifies a wait and orders it among the others: the time at which it began, and a sequence number.
-pub(super) type Turn = (u64, u64);
+pub(super) type WaitId = (u64, u64);
 
 /// The shard's state that a dry run needs besides the rows.
 #[derive(Clone, Copy)]
-pub(super) struct Trial {
+pub(super) struct DryRun {
     pub(super) spaces: Spaces,
     pub(super) time: EntryTime,
     pub(super) sessions: SessionTotals,
@@ -30,21 +30,21 @@ pub(super) struct Trial {
 
 /// The waits that may find something.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Untried {
+pub(super) struct Candidates {
     /// The waits that have not had a dry run yet.
-    pub(super) new: BTreeSet<Turn>,
+    pub(super) new: BTreeSet<WaitId>,
     /// The lines whose keys have changed.
     pub(super) changed: BTreeSet<Line>,
 }
 
 #[derive(Debug)]
-pub(super) struct Tried {
+pub(super) struct DryRunResult {
     /// The waits to wake, each with whether it gets a reservation.
-    pub(super) woken: Vec<(Turn, bool)>,
+    pub(super) woken: Vec<(WaitId, bool)>,
     /// The candidates that are postponed until there are fewer reservations.
-    pub(super) left: Untried,
+    pub(super) left: Candidates,
     /// The commands that panicked, each with its wait unless it already has a reservation.
-    pub(super) failed: Vec<(Option<Turn>, EngineError)>,
+    pub(super) failed: Vec<(Option<WaitId>, EngineError)>,
 }
 
 /// Whether the command of a wait takes what it finds.
@@ -63,52 +63,52 @@ fn reads_stream(wait: &Wait) -> bool {
     name.is_some_and(|name| matches!(name.first(), Some(b'x' | b'X')))
 }
 
-impl Trial {
+impl DryRun {
     /// Runs the commands of existing reservations, and then the candidates. `next` returns the first candidate after a
     /// given wait.
     pub(super) fn run<'v, 'w>(
         self,
         view: &'v dyn View,
-        promised: impl ExactSizeIterator<Item = &'w Wait>,
-        mut left: Untried,
-        mut next: impl FnMut(&Untried, Turn) -> Option<(Turn, &'w Wait)>,
-    ) -> Result<Tried, EngineError> {
-        let (mut txn, mut promises) = (Txn::new(view), promised.len());
+        reserved: impl ExactSizeIterator<Item = &'w Wait>,
+        mut left: Candidates,
+        mut next: impl FnMut(&Candidates, WaitId) -> Option<(WaitId, &'w Wait)>,
+    ) -> Result<DryRunResult, EngineError> {
+        let (mut txn, mut reservations) = (Txn::new(view), reserved.len());
         let mut failed = Vec::new();
-        let mut try_wait = |txn: &mut Txn<'v>, turn: Option<Turn>, wait: &Wait| {
+        let mut try_wait = |txn: &mut Txn<'v>, wait_id: Option<WaitId>, wait: &Wait| {
             match panics::contain(|| try_out(txn, self.spaces, self.time, wait)) {
                 Err(error) if panics::is_panic(&error) => {
                     // O4: this also discards the earlier pops. At worst a client is woken in vain, and waits again.
                     *txn = Txn::new(view);
-                    failed.push((turn, error));
+                    failed.push((wait_id, error));
                     Ok(None)
                 }
                 prospect => prospect.map(Some),
             }
         };
-        for wait in promised {
+        for wait in reserved {
             try_wait(&mut txn, None, wait)?;
         }
         let (mut woken, mut last) = (Vec::new(), (0, 0));
-        while promises < PROMISES_MAX {
-            let Some((turn, wait)) = next(&left, last) else {
+        while reservations < RESERVATIONS_MAX {
+            let Some((wait_id, wait)) = next(&left, last) else {
                 left.changed.clear();
                 break;
             };
-            last = turn;
-            let is_new = left.new.remove(&turn);
+            last = wait_id;
+            let is_new = left.new.remove(&wait_id);
             let has_answer = is_new && self.has_answer(&txn, wait)?;
             let prospect = if has_answer {
                 Prospect::Something
-            } else if let Some(prospect) = try_wait(&mut txn, Some(turn), wait)? {
+            } else if let Some(prospect) = try_wait(&mut txn, Some(wait_id), wait)? {
                 prospect
             } else {
                 continue;
             };
             if prospect == Prospect::Something || prospect == Prospect::OtherType && is_new {
-                let is_promised = !has_answer && takes(wait);
-                promises += usize::from(is_promised);
-                woken.push((turn, is_promised));
+                let is_reserved = !has_answer && takes(wait);
+                reservations += usize::from(is_reserved);
+                woken.push((wait_id, is_reserved));
             } else if prospect == Prospect::Nothing && !reads_stream(wait) {
                 // The keys are empty, so later clients in these lines would find nothing either.
                 for line in lines_of(wait) {
@@ -116,12 +116,12 @@ impl Trial {
                 }
             }
         }
-        Ok(Tried { woken, left, failed })
+        Ok(DryRunResult { woken, left, failed })
     }
 
     /// Whether another reservation is allowed.
-    pub(super) fn can_promise(given: usize) -> bool {
-        given < PROMISES_MAX
+    pub(super) fn can_reserve(given: usize) -> bool {
+        given < RESERVATIONS_MAX
     }
 
     /// Whether the command of a wait came with ONCE, and has run or never will.

@@ -18,21 +18,21 @@ use crate::workers::notes::{Condition, Note, UserLease};
 const TIME_TICKS: u64 = 20;
 
 /// The part of a replica's state that is sent as soon as it changes. Members and slots change only with the epoch.
-type Gist = (ReplicaId, Epoch, Term, Option<StoreId>, Option<Outage>);
+type ReplicaSummary = (ReplicaId, Epoch, Term, Option<StoreId>, Option<Outage>);
 
 /// The state that was last sent to the other workers.
 #[derive(Debug, Default)]
-pub(crate) struct Telling {
+pub(crate) struct WorkerSync {
     condition: Condition,
     users: Option<UserLease>,
     /// Each replica, with its shard's time.
-    replicas: BTreeMap<ShardId, (Gist, u64)>,
+    replicas: BTreeMap<ShardId, (ReplicaSummary, u64)>,
     /// The routes' version and the tick at the last comparison.
     looked: Option<(u64, u64)>,
     times_due: u64,
 }
 
-impl Telling {
+impl WorkerSync {
     pub(crate) fn condition(&mut self, host: &mut Host, condition: Condition) {
         if std::mem::replace(&mut self.condition, condition) != condition {
             host.team.tell_all(Note::Condition(condition));
@@ -61,11 +61,12 @@ impl Telling {
             let tells_times = tells_times || replica.is_asleep();
             let of = replica.descriptor();
             let (leader, outage, time_ms) = (replica.leader_store(), replica.outage(), replica.session_ms());
-            let gist = (of.replica, of.epoch, replica.raft.term(), leader, outage);
-            let is_known =
-                |(told, told_ms): &(Gist, u64)| *told == gist && (*told_ms == time_ms || !tells_times);
+            let summary = (of.replica, of.epoch, replica.raft.term(), leader, outage);
+            let is_known = |(told, told_ms): &(ReplicaSummary, u64)| {
+                *told == summary && (*told_ms == time_ms || !tells_times)
+            };
             if !self.replicas.get(&of.shard).is_some_and(is_known) {
-                self.replicas.insert(of.shard, (gist, time_ms));
+                self.replicas.insert(of.shard, (summary, time_ms));
                 changes.push(Change {
                     shard: of.shard,
                     now: Some(Neighbor {

@@ -8,7 +8,7 @@ use quorate_storage::engine::EngineError;
 use crate::api::{Notice, RequestId};
 
 /// Sends messages to other stores, to this store's other workers, and to this worker's clients.
-pub(crate) trait Post {
+pub(crate) trait WorkerIo {
     fn id(&self) -> StoreId;
     /// Whether this is the first worker, which acts for the whole store.
     fn is_first(&self) -> bool;

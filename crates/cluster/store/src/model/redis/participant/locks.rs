@@ -65,7 +65,7 @@ pub(crate) struct LockCounts {
     pub(crate) waited: u64,
 }
 
-pub(super) fn ticket_of(shard: &ShardState<'_>) -> LockToken {
+pub(super) fn lock_token_of(shard: &ShardState<'_>) -> LockToken {
     LockToken {
         shard: shard.descriptor.shard,
         term: shard.raft.term(),
@@ -107,7 +107,8 @@ impl SlotLocks {
         id: BatchId,
         lock_token: LockToken,
     ) -> Option<&mut Batch> {
-        let is_own = shard.serves() && self.known_in == shard.raft.term() && lock_token == ticket_of(shard);
+        let is_own =
+            shard.serves() && self.known_in == shard.raft.term() && lock_token == lock_token_of(shard);
         self.batch
             .as_mut()
             .filter(|batch| is_own && batch.id == id && batch.is_unprepared())

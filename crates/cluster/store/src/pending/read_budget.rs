@@ -6,13 +6,13 @@
 const LEAST_PART: u64 = 64;
 
 #[derive(Debug)]
-pub(crate) struct Allowance {
+pub(crate) struct ReadBudget {
     read_rows: u64,
     turn_rows: u64,
     left: u64,
 }
 
-impl Allowance {
+impl ReadBudget {
     pub(crate) fn new(read_rows: u64, turn_rows: u64) -> Self {
         Self {
             read_rows,
