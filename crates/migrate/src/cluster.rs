@@ -22,7 +22,7 @@ pub struct Nodes {
     /// How long a node may be silent.
     pub timeout: Duration,
     /// How long a request is retried.
-    pub patience: Duration,
+    pub retry_for: Duration,
 }
 
 /// The properties of a cluster that determine how data is written to it.
@@ -30,7 +30,8 @@ pub struct Nodes {
 pub(crate) struct Shape {
     /// The cluster's id. Empty if the user lacks permission to read it.
     pub(crate) id: String,
-    /// The number under which clients select the database that is spread over the shards.
+    /// The number under which clients select the sharded database. The field's name is stored in an import's state
+    /// file.
     pub(crate) spread: u64,
     /// The largest command that the cluster accepts, in bytes.
     pub(crate) bytes_max: usize,
@@ -61,7 +62,7 @@ impl Default for Shape {
 pub(crate) struct Cluster {
     pub(crate) shape: Shape,
     pub(crate) timeout: Duration,
-    patience: Duration,
+    retry_for: Duration,
     common: Endpoint,
     /// The known nodes. Requests go to the first.
     nodes: Vec<String>,
@@ -69,7 +70,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Connects, trying each endpoint once. Later requests retry transient errors for `Nodes::patience`.
+    /// Connects, trying each endpoint once. Later requests retry transient errors for `Nodes::retry_for`.
     pub(crate) fn connect(nodes: &Nodes) -> Result<Self, Failure> {
         if nodes.common.database != 0 {
             return Err(Failure::usage(
@@ -79,7 +80,7 @@ impl Cluster {
         let mut cluster = Self {
             shape: Shape::default(),
             timeout: nodes.timeout,
-            patience: nodes.patience,
+            retry_for: nodes.retry_for,
             common: nodes.common.clone(),
             nodes: nodes.addresses.clone(),
             link: None,
@@ -135,7 +136,7 @@ impl Cluster {
         Ok((link, shape))
     }
 
-    /// Runs `work`, and retries it through the next node after each transient error, until `patience` runs out.
+    /// Runs `work`, and retries it through the next node after each transient error, until `retry_for` runs out.
     pub(crate) fn retry<T>(
         &mut self,
         mut work: impl FnMut(&mut Link) -> Result<T, LinkError>,
@@ -147,8 +148,8 @@ impl Cluster {
                 Err(LinkError::Permanent(failure)) => return Err(failure),
                 Err(LinkError::Transient(why)) => why,
             };
-            if since.get_or_insert_with(Instant::now).elapsed() >= self.patience {
-                let seconds = self.patience.as_secs();
+            if since.get_or_insert_with(Instant::now).elapsed() >= self.retry_for {
+                let seconds = self.retry_for.as_secs();
                 return Err(Failure::new(format!("gave up after {seconds} s: {why}")));
             }
             self.link = None;

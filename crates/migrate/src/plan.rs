@@ -45,7 +45,7 @@ pub struct Choices {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Write {
     pub(crate) database: u64,
-    /// The slot of its keys in the database that is spread, otherwise 0.
+    /// The hash slot of its keys if they are in the sharded database, otherwise 0.
     pub(crate) slot: u16,
     pub(crate) purpose: Purpose,
     pub(crate) reach: Reach,
@@ -75,7 +75,7 @@ pub(crate) enum Reach {
     Databases,
     /// Libraries of functions.
     Libraries,
-    /// FLUSHALL and FLUSHDB, which cannot run under a session.
+    /// FLUSHALL and FLUSHDB, which cannot be sent in an exactly-once write session.
     Flush,
 }
 
@@ -146,8 +146,9 @@ impl Plan {
 
 pub(crate) struct Planner {
     pub(crate) choices: Choices,
-    /// The database whose transactions cannot have several slots.
-    pub(crate) spread: Option<u64>,
+    /// The number of the target's sharded database, in which a transaction must stay within one slot. `None` if the
+    /// target has none, as for a Redis or a file.
+    pub(crate) sharded: Option<u64>,
     /// Makes the temporary names of collections unique to this run.
     pub(crate) run: u64,
 }
@@ -178,6 +179,7 @@ impl Planner {
             }
             Item::Command(command) => Some(command.database),
             Item::LeftOut(left_out) => left_out.database,
+            // These belong to no database. `Ignored` and `Replayed` only count commands that need no write.
             Item::Library(_) | Item::Ignored | Item::Replayed(_) => None,
         };
         if from
@@ -254,7 +256,7 @@ impl Planner {
     }
 
     fn slot(&self, database: u64, key: &[u8]) -> u16 {
-        if Some(database) == self.spread {
+        if Some(database) == self.sharded {
             slot_of(key)
         } else {
             0
@@ -272,8 +274,10 @@ impl Planner {
         }
     }
 
-    /// The name under which a large collection is built.
+    /// The temporary name under which a large collection is built. It is in the key's slot, as RENAME requires. Keys of
+    /// one slot share the name, which is safe because the parts of a key follow each other.
     pub(crate) fn unfinished(&self, key: &[u8]) -> Bytes {
+        // A hash tag for every slot, found by hashing 0, 1, 2, ... until each slot has been hit.
         static TAGS: LazyLock<BTreeMap<u16, u32>> = LazyLock::new(|| {
             let (mut tags, mut tag) = (BTreeMap::new(), 0_u32);
             while tags.len() < usize::from(SLOTS) {
@@ -352,7 +356,7 @@ impl Planner {
         } else if command.crosses_databases() {
             write.reach = Reach::Databases;
             if keys.is_empty() {
-                // SWAPDB. Database 1 is never the one that is spread, whose transactions need a key.
+                // SWAPDB. A transaction in the sharded database needs a key, so use database 1, which is never sharded.
                 write.database = 1;
             }
         }
@@ -374,6 +378,7 @@ impl Planner {
                 .or_insert_with(|| vec![words[0].clone()])
                 .extend_from_slice(chunk);
         }
+        // The command is counted once: the first piece gets its purpose, and the others are uncounted steps.
         let mut purpose = write.purpose;
         let piece = |(slot, words)| Write {
             database,

@@ -131,7 +131,7 @@ impl Restore<'_> {
             cluster: survey.cluster,
             planner: Planner {
                 choices: self.choices.clone(),
-                spread: Some(shape.spread),
+                sharded: Some(shape.spread),
                 run: (command << 32) | (RandomState::new().hash_one(0) >> 32),
             },
             sessions: Sessions::default(),

@@ -74,7 +74,7 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
             .map_err(|error| Failure::new(format!("cannot start a thread: {error}")))?;
     }
     let started = || starting.store(false, Ordering::SeqCst);
-    quorate_server::run_and_tell(config, shutdown, started).map_err(|error| match error {
+    quorate_server::run_and_notify(config, shutdown, started).map_err(|error| match error {
         RunError::Config(error) => Failure::usage(error.to_string()),
         error => Failure::new(error.to_string()),
     })

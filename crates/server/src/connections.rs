@@ -37,7 +37,7 @@ const READ_BYTES: usize = 64 << 10;
 const READS_PER_TURN: usize = 4;
 /// Bytes that are written to a connection at a time, for the same reason.
 const WRITE_BYTES: usize = 1 << 20;
-/// The low bits of a connection's id encode its place and its worker. The high bits count how often the place was
+/// The low bits of a connection's id encode its place and its worker. The high bits count how many times the place was
 /// reused.
 const PLACE_BITS: u32 = 20;
 /// The number of places of all workers together.

@@ -135,7 +135,7 @@ mod tests {
             store: StoreId(3),
             incarnation: Incarnation(1),
         };
-        // A folder is in the way. (Missing rights would not stop tests that run as root.)
+        // A folder is in the way. (Missing permissions would not stop tests that run as root.)
         let in_the_way = parent.path().join(".data.quorate.new");
         fs::create_dir(&in_the_way).unwrap();
         HeldStore::next_to(&dir).remember(&identity);

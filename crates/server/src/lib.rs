@@ -9,7 +9,7 @@
 //! | module | duty |
 //! | --- | --- |
 //! | [`config`] | the settings of a node |
-//! | [`agreement`], `remembered` | compares settings with peers; keeps some settings across restarts |
+//! | [`agreement`], `remembered` | checks that peers agree on settings; stores the settings that outlast a restart |
 //! | `run`, `start` | opens or formats a data directory; starts all parts |
 //! | [`offline`] | reads the data directory of a stopped node |
 //! | `new_store` | turns an empty directory into a store, by bootstrapping or joining |
@@ -27,8 +27,8 @@
 //! | `jobs`, `scripts` | runs the store's long or disk-bound jobs; runs Lua scripts |
 //! | `users` | hashes passwords, and submits changes of users to the store |
 //! | `node_command` | `QUORATE` commands about the node itself |
-//! | `view` | what sessions know of the node: routes, stores, counters |
-//! | `publish`, [`status`], [`metrics`], `http` | the node's status, as JSON and as metrics, and the endpoint that serves it |
+//! | `view` | what client connections know of the node: routes, stores, counters |
+//! | `publish`, [`status`], [`metrics`], `http` | collects the node's status; as JSON; as metrics; the HTTP server |
 //! | `serving` | whether clients should use this node |
 //! | `rates` | recent throughput and latencies |
 //! | `zones` | how many shards the loss of each zone would stop |
@@ -82,11 +82,11 @@ mod zones;
 
 pub use data_dir::DataDirError;
 pub use memory::for_cache_mib;
-pub use run::{RunError, check, run, run_and_tell};
+pub use run::{RunError, check, run, run_and_notify};
 
 use quorate_api::AUDIT;
 
-/// Rate limit for repeated log lines: only the 1st, 10th, 100th, … occurrence is logged.
+/// Rate limit for repeated log lines: only the 1st, 10th, 100th, … occurrence is logged. `times` counts from 1.
 fn should_log(times: u64) -> bool {
     times == 10_u64.pow(times.ilog10())
 }

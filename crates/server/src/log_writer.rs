@@ -1,4 +1,5 @@
-//! Writes and syncs a worker's Raft log (the write-ahead log), with one sync for all batches of a turn (group commit).
+//! Writes and syncs a worker's Raft log (the write-ahead log), with one sync for all batches of an event-loop turn
+//! (group commit).
 //!
 //! While syncs are quick, the reactor writes inline, which saves two thread wake-ups. When they are slow, a log thread
 //! takes over, so that the disk delays neither reads nor heartbeats. Large writes always go to the thread. Very large

@@ -40,6 +40,7 @@ pub(crate) fn check(config: &ServerConfig) -> Result<(), RunError> {
     let (first, store) = first_member(config)?;
     if config.bootstrap.is_none() && !config.new_cluster && data_dir::is_empty(&config.data).unwrap_or(false)
     {
+        // The directory may only look empty because its disk is not mounted. A marker file next to it tells.
         HeldStore::next_to(&config.data).refuse_if_held_before()?;
     }
     check_first_roles(&first, store, config)
@@ -62,8 +63,9 @@ pub(crate) fn format(dir: &DataDir, config: &ServerConfig) -> Result<Opened, Run
         store,
         incarnation,
     };
-    // A store that is a majority by itself serves keys before it meets a peer, so it cannot inherit the peer's
-    // numbering of databases.
+    // Nodes must agree on which database number is the sharded one (the numbering), so a new store adopts that of its
+    // first peer. A store that is a majority by itself serves keys before it meets a peer, so it takes the default,
+    // that of `redis_mode = proxy`.
     let needs_peers = first.stores.len() > 1 && first.replicas > 1;
     let numbering = if needs_peers {
         Inherited::Pending
@@ -101,7 +103,7 @@ fn check_first_roles(first: &Bootstrap, own: StoreId, config: &ServerConfig) -> 
     let holds_controller = first.members()[0].iter().any(|(_, store)| *store == own);
     let lacks = if holds_controller && !roles.controller {
         Some(
-            "it is to hold the controller's shard: the first node alone, and the first three of --bootstrap, do",
+            "the first node alone, and the first three of --bootstrap, need the controller role: they hold its shard",
         )
     } else if first.stores.len() > 1 && !roles.store {
         Some(
@@ -137,6 +139,7 @@ fn format_as(
         numbering
     };
     Remembered::new(config, numbering).write(&config.data)?;
+    // The initial entries go into a single log. The store is reopened below with the configured number of workers.
     let mut opened = open(dir, identity, config, 1)?;
     let engine_failed = |source| RunError::Engine {
         dir: dir.engine(),

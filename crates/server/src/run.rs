@@ -136,7 +136,7 @@ impl RunError {
 ///
 /// If the node cannot start, or must stop by itself. What it acknowledged before is safe.
 pub fn run(config: ServerConfig, shutdown: Arc<AtomicBool>) -> Result<(), RunError> {
-    run_and_tell(config, shutdown, || ())
+    run_and_notify(config, shutdown, || ())
 }
 
 /// Like [`run`], but calls `started` when it begins to watch `shutdown`. Opening, recovering and joining come before
@@ -146,7 +146,7 @@ pub fn run(config: ServerConfig, shutdown: Arc<AtomicBool>) -> Result<(), RunErr
 /// # Errors
 ///
 /// As [`run`].
-pub fn run_and_tell(
+pub fn run_and_notify(
     mut config: ServerConfig,
     shutdown: Arc<AtomicBool>,
     started: impl FnOnce(),

@@ -28,7 +28,8 @@ pub(crate) struct Serving {
 pub(crate) struct Failovers {
     /// Stores that have just become unreachable. Their clients are told to reconnect to this node.
     pub(crate) lost: Vec<StoreInfo>,
-    /// This node has just become unable to serve, so its clients must be disconnected.
+    /// Whether this node has just become unable to serve. The clients that its Sentinel sent here must then be
+    /// disconnected, so that they look for another node.
     pub(crate) must_leave: bool,
 }
 
@@ -46,14 +47,17 @@ impl Serving {
         let obstacle = if !self.reaches_leader {
             Some("the node reaches no shard's leader")
         } else if node.access.standing == Standing::CutOff {
+            // Its copy of the ACL users may be stale, so the node refuses commands.
             Some("neither the controller nor half of the stores confirm the users")
         } else {
+            // A store that has just joined does not know yet which features the cluster has enabled.
             awaits_version.then_some("the new store waits for its cluster's version")
         };
         if obstacle.is_some() {
             // The lost stores are announced later, once this node serves again.
             self.connected.append(&mut lost);
         }
+        // True only at the moment when a node that has offered itself to clients stops serving.
         let must_leave = node.sentinel.set_can_serve(obstacle.is_none());
         let has_failovers = must_leave || !lost.is_empty();
         (obstacle, has_failovers.then_some(Failovers { lost, must_leave }))
@@ -142,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_cut_off_calls_no_clients_until_it_is_back() {
+    fn a_node_that_is_cut_off_announces_no_failover_until_it_is_back() {
         check(&[
             (&[1, 2, 3], [1, 2], true, &[]),
             (&[1], [1, 2], true, &[]),

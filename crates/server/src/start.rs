@@ -36,12 +36,12 @@ pub(crate) struct Node {
     pub(crate) book: AddressBook,
     /// When the node locked its directory.
     pub(crate) locked_us: u64,
-    /// Whether the node has yet to learn the numbering of databases from a peer.
+    /// Whether the node has yet to learn from a peer which database number is the sharded one.
     pub(crate) awaits_numbering: bool,
 }
 
 impl Node {
-    /// Runs a worker for each log. See [`crate::run_and_tell`].
+    /// Runs a worker for each log. See [`crate::run_and_notify`].
     pub(crate) fn run(self, opened: Opened, started: impl FnOnce()) -> Result<(), RunError> {
         let Opened {
             identity,

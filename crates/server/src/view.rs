@@ -1,7 +1,7 @@
 //! Maintains the `NodeView`: what client sessions know of the node, such as routes, stores and statistics.
 //!
-//! Routes are updated at the end of every turn in which they changed, so that MOVED and CLUSTER SLOTS are as current as
-//! possible. Statistics are updated once per tick.
+//! Routes are updated at the end of every event-loop turn in which they changed, so that MOVED and CLUSTER SLOTS are as
+//! current as possible. Statistics are updated once per tick.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

@@ -189,7 +189,7 @@ impl Export<'_> {
         }
         let planner = Planner {
             choices: self.choices.clone(),
-            spread: None,
+            sharded: None,
             run: RandomState::new().hash_one(0),
         };
         let mut pipeline = Pipeline {

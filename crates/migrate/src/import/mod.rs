@@ -76,7 +76,7 @@ impl Import {
     fn planner(&self, shape: &Shape, run: u64) -> Planner {
         Planner {
             choices: self.choices.clone(),
-            spread: Some(shape.spread),
+            sharded: Some(shape.spread),
             run,
         }
     }

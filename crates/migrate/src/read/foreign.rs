@@ -26,7 +26,7 @@ pub(super) fn skip(reader: &mut Reader<impl Input>, encoding: u8) -> Option<()> 
     if encoding == MODULE {
         return module(reader);
     }
-    // The place of the next insertion, if there is one; then each element after its index and a tag.
+    // The index of the next insertion, if there is one; then each element after its index and a tag.
     let (count, has_place) = (reader.number()?, reader.number()? != 0);
     numbers(reader, has_place.into())?;
     (0..count).try_for_each(|_| match (reader.number()?, reader.number()?) {

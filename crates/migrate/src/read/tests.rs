@@ -316,7 +316,7 @@ fn any_bytes_are_read_back_from_each_format() {
 fn changed_files_are_planned_or_refused_with_a_place() {
     let planner = Planner {
         choices: Choices::default(),
-        spread: Some(0),
+        sharded: Some(0),
         run: 0,
     };
     // Without a checksum, damage gets as far as it can.

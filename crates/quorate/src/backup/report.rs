@@ -20,7 +20,7 @@ pub(super) struct Report {
     pub(super) users: Option<Bytes>,
     /// The libraries of functions, if it has any.
     pub(super) functions: Option<Bytes>,
-    /// For a backup: how often a shard had to be read again.
+    /// For a backup: how many times a shard had to be read again.
     pub(super) read_anew: Option<u64>,
     /// For a backup: whether all shards were read as of the same moment.
     pub(super) is_one_moment: Option<bool>,

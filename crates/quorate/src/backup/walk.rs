@@ -20,7 +20,7 @@ use super::views::{View, inconsistent};
 use crate::cli::Failure;
 use crate::kv::unexpected;
 
-/// How often the same views may be lost before the walk fails.
+/// How many times the same views may be lost before the walk fails.
 pub(super) const LOSSES_MAX: u32 = 10;
 /// The interval of keep-alives for open views. Nodes release an unused view after a minute.
 pub(super) const KEEP_EVERY: Duration = Duration::from_secs(10);

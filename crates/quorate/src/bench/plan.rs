@@ -114,7 +114,7 @@ pub(super) struct Plan {
     pub(super) places: u64,
     pub(super) timeout: Duration,
     pub(super) seed: u64,
-    /// Whether writes are sent with ONCE.
+    /// Whether writes are sent with ONCE, which makes them exactly-once.
     pub(super) once: bool,
     /// If a history is recorded: a tag in the keys, which must not exist before.
     pub(super) history: Option<u32>,

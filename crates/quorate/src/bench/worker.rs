@@ -44,7 +44,7 @@ struct Client {
     failed: bool,
     /// The endpoint for keys whose node is not known.
     home: usize,
-    /// Used with ONCE.
+    /// Used for exactly-once writes (ONCE).
     session: Session,
 }
 

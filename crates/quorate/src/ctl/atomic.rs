@@ -10,7 +10,7 @@ use super::wait::Waiting;
 use crate::cli::Failure;
 use crate::kv::{Effect, Target, text_of};
 
-const PATIENCE_S: u64 = 30;
+const TIMEOUT_S: u64 = 30;
 
 /// Prints the setting, after changing it if a state is given.
 pub(super) fn run(target: &Target, state: Option<&str>, json: bool) -> Result<(), Failure> {
@@ -31,7 +31,7 @@ pub(super) fn run(target: &Target, state: Option<&str>, json: bool) -> Result<()
 }
 
 fn await_stores(target: &Target, state: &str) -> Result<(), Failure> {
-    let mut waiting = Waiting::up_to(PATIENCE_S);
+    let mut waiting = Waiting::up_to(TIMEOUT_S);
     loop {
         let said = ask_all_stores(target, "ATOMIC")?.into_iter();
         let behind: BTreeSet<u64> = said

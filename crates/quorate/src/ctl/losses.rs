@@ -52,7 +52,7 @@ const GRADES: [&str; 7] = [
 ];
 
 impl Loss {
-    /// Its place in [`GRADES`].
+    /// The index in [`GRADES`].
     fn grade(&self) -> usize {
         match self.fate {
             Fate::Stuck(_) => 0,

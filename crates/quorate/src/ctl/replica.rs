@@ -10,7 +10,7 @@ use super::rows::{Fields as _, Row, request, row_of, shard_map, shards_of_node};
 use super::shortage::Capacity;
 use super::store_name::StoreName;
 use super::table::named;
-use super::wait::{MAP_PATIENCE, Wait, Waiting};
+use super::wait::{MAP_TIMEOUT, Wait, Waiting};
 use crate::cli::Failure;
 use crate::kv::Target;
 
@@ -116,6 +116,7 @@ impl Change {
         let mut words = vec!["REPLICA".to_owned(), self.verb.to_owned(), shard.to_string()];
         words.extend(self.remove.iter().chain(&self.add).map(u64::to_string));
         request(target, &words)?;
+        // A warning if the schedulers will revert this change, because it departs from the configured placement.
         let undone = held.clone().and_then(|mut wanted| {
             wanted.extend(&self.add);
             wanted.retain(|store| !self.remove.contains(store));
@@ -179,11 +180,11 @@ impl Change {
                 if !copying.is_empty() {
                     step = format!("copying to {}", named("store", &copying));
                 }
-            } else if unlisted_since.get_or_insert_with(Instant::now).elapsed() >= MAP_PATIENCE
+            } else if unlisted_since.get_or_insert_with(Instant::now).elapsed() >= MAP_TIMEOUT
                 && self.stores_by_node(target)?.is_some_and(is_made)
             {
-                // Without a leader of the controller, only the node's own answer is left. It has the stores of the
-                // shard, but not which of them vote.
+                // The controller's shard map has not listed the shard for some time, as when the controller has no
+                // leader. Fall back to the node's own routes, which have the shard's stores but not which of them vote.
                 return Ok("done");
             }
             waiting.tell(format!("shard {shard}: {step}"), None);
@@ -197,7 +198,8 @@ impl Change {
         }
     }
 
-    /// The stores that hold the shard, as the node knows them. `None` if it does not list it, which is so for shard 0.
+    /// The stores that hold the shard, according to the routes of the node that is asked. `None` if the shard has no
+    /// route, which is always so for shard 0 (the controller's).
     fn stores_by_node(&self, target: &Target) -> Result<Option<BTreeSet<u64>>, Failure> {
         Ok(row_of(&shards_of_node(target)?, self.shard).map(|row| row.numbers("stores")))
     }

@@ -9,7 +9,7 @@ use quorate_controller::replicas_for;
 
 use super::rows::{self, Fields as _, Row, down, rows};
 use super::table::{counted, subject};
-use super::wait::{MAP_PATIENCE, POLL_INTERVAL};
+use super::wait::{MAP_TIMEOUT, POLL_INTERVAL};
 use crate::cli::Failure;
 use crate::kv::Target;
 
@@ -48,7 +48,7 @@ impl Capacity {
     /// replicas.
     pub(super) fn ask(target: &Target) -> Option<Self> {
         // Every shard reports that number. Right after an election the controller may not know any shard yet.
-        let deadline = Instant::now() + MAP_PATIENCE;
+        let deadline = Instant::now() + MAP_TIMEOUT;
         let shard = loop {
             match rows(target, &["MAP", "FROM", "0", "1"]).ok()?.pop() {
                 Some(shard) => break shard,

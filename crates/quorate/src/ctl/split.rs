@@ -6,7 +6,7 @@ use serde_json::json;
 use super::rows::{
     Fields as _, Row, range, request, row_of, shard_map, shards_of_node, slots, unknown_slots,
 };
-use super::wait::{MAP_PATIENCE, Waiting};
+use super::wait::{MAP_TIMEOUT, Waiting};
 use crate::cli::Failure;
 use crate::kv::Target;
 
@@ -65,7 +65,7 @@ fn beginning_at<'a>(map: &'a [Row], space: &str, key: &str) -> Option<&'a Row> {
 
 /// The new shard and what it holds, once the controller lists it: the next `ctl shards` is expected to show it, too.
 pub(super) fn await_shard(target: &Target, find: impl Fn(&[Row]) -> Option<&Row>) -> Option<(u64, String)> {
-    let mut waiting = Waiting::up_to(MAP_PATIENCE.as_secs());
+    let mut waiting = Waiting::up_to(MAP_TIMEOUT.as_secs());
     waiting.tell("waiting until the new shard has reported", None);
     loop {
         if let Some(new) = find(&shard_map(target)) {

@@ -9,7 +9,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget};
 use crate::cli::Failure;
 
 /// How long to wait until the controller's map shows a change.
-pub(super) const MAP_PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const MAP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval at which a change in progress is polled.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Waits that are shorter than this show no progress bar.
@@ -90,7 +90,7 @@ pub(super) fn is_busy(failure: &Failure) -> bool {
 
 /// Repeats the request while the controller's leader does not know enough of the cluster yet.
 pub(super) fn retry_until_known<T>(mut ask: impl FnMut() -> Result<T, Failure>) -> Result<T, Failure> {
-    let mut waiting = Waiting::up_to(MAP_PATIENCE.as_secs());
+    let mut waiting = Waiting::up_to(MAP_TIMEOUT.as_secs());
     waiting.tell("waiting until all shards have reported", None);
     loop {
         match ask() {

@@ -29,7 +29,7 @@ mod saved;
 /// How often the nodes and signals are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// If the cluster is not ready after this time, the reasons are printed.
-const PATIENCE: Duration = Duration::from_secs(15);
+const SLOW_START: Duration = Duration::from_secs(15);
 
 /// `dev`
 #[derive(Args, Debug)]
@@ -178,8 +178,8 @@ impl Stage {
             print_hints(nodes, mode);
             return Self::Ready;
         }
-        if !complained && started.elapsed() > PATIENCE {
-            println!("\nnot ready after {} s:", PATIENCE.as_secs());
+        if !complained && started.elapsed() > SLOW_START {
+            println!("\nnot ready after {} s:", SLOW_START.as_secs());
             for (id, why) in waiting {
                 println!("  node {id}: {why}");
             }

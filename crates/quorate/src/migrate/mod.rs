@@ -48,12 +48,12 @@ impl From<quorate_migrate::Failure> for Failure {
     }
 }
 
-pub(crate) fn nodes(target: &Target, patience: Duration) -> Result<Nodes, Failure> {
+pub(crate) fn nodes(target: &Target, retry_for: Duration) -> Result<Nodes, Failure> {
     let (addresses, common) = target.credentials.with(&target.endpoints, 0)?;
     Ok(Nodes {
         addresses,
         common,
         timeout: target.timeout(),
-        patience,
+        retry_for,
     })
 }

@@ -7,7 +7,7 @@ use quorate_resp::Access;
 
 use super::{Connection, Connections};
 
-/// The most reads per turn that may work on a TLS handshake. Each takes up to a millisecond.
+/// The most reads per event-loop turn that may work on a TLS handshake. Each takes up to a millisecond.
 pub(super) const HANDSHAKES_PER_TURN: usize = 16;
 const HANDSHAKE_US_MAX: u64 = 10_000_000;
 

@@ -1,4 +1,4 @@
-//! Publishes the current regions and store addresses to the gRPC threads. Runs on the first worker.
+//! Publishes the current regions (ordered shards) and store addresses to the gRPC threads. Runs on the first worker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ impl MapKeeper {
         self.routes_version = None;
     }
 
-    /// Publishes a new map if routes or stores have changed. Called every turn.
+    /// Publishes a new map if routes or stores have changed. Called every event-loop turn.
     pub(crate) fn update(&mut self, store: &Store) {
         let version = store.routes_version();
         if self.routes_version.replace(version) != Some(version) {

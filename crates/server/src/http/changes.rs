@@ -37,7 +37,7 @@ pub(super) const CHANGES: [(&str, &str); 12] = [
     ("recover", r#"{"lost": [4, 5], "tokens": ["…"]}"#),
 ];
 
-/// How often, and at what interval, this node's routes are polled for the shard that a split has created.
+/// How many times, and at what interval, this node's routes are polled for the shard that a split has created.
 const SPLIT_POLLS: usize = 40;
 const SPLIT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 

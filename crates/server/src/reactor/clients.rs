@@ -82,7 +82,7 @@ impl Reactor {
 
     /// Lets a session parse commands and hands their requests to the store, a few at a time, so that immediate replies
     /// are delivered before further requests are made. A session that is still paused afterwards goes on in the next
-    /// turn.
+    /// event-loop turn.
     pub(super) fn process(&mut self, at: usize) -> Result<(), RunError> {
         let mut slice = TimeSlice::default();
         loop {
@@ -132,8 +132,8 @@ impl Reactor {
         loop {
             // Subscriptions go first, because a PUBLISH must count those that precede it in its pipeline.
             if self.exchange.has_pending_actions() {
-                for pending_action in self.exchange.take_subscriptions() {
-                    self.run_pending_action(pending_action)?;
+                for action in self.exchange.take_subscriptions() {
+                    self.run_pending_action(action)?;
                 }
             }
             self.exchange
@@ -141,8 +141,8 @@ impl Reactor {
             if !self.exchange.has_pending_actions() && !self.exchange.has_node_commands() {
                 return Ok(());
             }
-            for pending_action in self.exchange.take_pending_actions() {
-                self.run_pending_action(pending_action)?;
+            for action in self.exchange.take_pending_actions() {
+                self.run_pending_action(action)?;
             }
             for command in self.exchange.take_node_commands() {
                 self.run_node_command(&command)?;

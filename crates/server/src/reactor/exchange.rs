@@ -13,7 +13,7 @@ type Replies = Vec<(RequestId, ClientOutcome)>;
 
 #[derive(Default)]
 pub(super) struct Exchange {
-    /// Replies that wait for the next turn, because this turn's time slice is used up.
+    /// Replies that wait for the next event-loop turn, because this turn's time slice is used up.
     postponed: Replies,
     /// Answered commands whose latency is recorded at the next reading of the clock.
     answered: Answered,
@@ -28,7 +28,7 @@ pub(super) struct Exchange {
 }
 
 impl Exchange {
-    /// The places of the connections that may have input.
+    /// The indexes, in `Connections`, of the connections that may have input.
     pub(super) fn take_queued(&mut self, connections: &mut Connections) -> Vec<usize> {
         connections.take_queued(&mut self.queued);
         std::mem::take(&mut self.queued)
@@ -99,7 +99,7 @@ impl Exchange {
 
     pub(super) fn take_subscriptions(&mut self) -> Vec<PendingAction> {
         let is_subscription =
-            |pending_action: &mut PendingAction| matches!(pending_action, PendingAction::Subscription { .. });
+            |action: &mut PendingAction| matches!(action, PendingAction::Subscription { .. });
         self.pending_actions.extract_if(.., is_subscription).collect()
     }
 

@@ -52,8 +52,8 @@ impl Subscribers {
 #[derive(Clone, Copy)]
 enum Recipients {
     All,
-    /// Only sessions with this numbering of databases. The channel of a keyspace notification contains the database's
-    /// number.
+    /// Only sessions with this numbering of databases (see `redis_mode`). The channel of a keyspace notification
+    /// contains the database's number.
     Counting(Numbering),
     /// Only subscribers of the channel itself, not of patterns: an application that listens to `*` expects only its own
     /// messages.

@@ -34,7 +34,7 @@ pub(crate) struct Links {
     version: u16,
     book: AddressBook,
     comparison: Comparison,
-    /// Events of the direct connections that `circuits` has not processed yet.
+    /// Events of the direct connections that `circuits` (the relayed ones) has not processed yet.
     direct_events: Vec<PeerEvent>,
     /// Events of both direct and relayed connections, ready for the store.
     events: Vec<PeerEvent>,

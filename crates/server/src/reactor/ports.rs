@@ -16,7 +16,7 @@ use crate::connections::tune;
 use crate::descriptors;
 use crate::run::RunError;
 
-/// Connections accepted in one turn.
+/// Connections accepted in one event-loop turn.
 const ACCEPTS_PER_TURN: usize = 128;
 const TLS_ONLY: &[u8] = b"-ERR this port takes TLS only: use rediss:// or redis-cli --tls\r\n";
 

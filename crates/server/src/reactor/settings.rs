@@ -1,5 +1,5 @@
-//! Compares this node's settings with those that its peers announce, and inherits the numbering of databases. Runs on
-//! the first worker.
+//! Compares this node's settings with those that its peers announce, and inherits their numbering of databases (see
+//! `redis_mode`). Runs on the first worker.
 
 use std::collections::BTreeMap;
 

@@ -7,8 +7,8 @@ use crate::clock;
 
 const SLICE_US: u64 = 2_000;
 
-/// The slice for encoding a long reply. It is short because a session gets two per turn, and another client may wait
-/// for two turns.
+/// The slice for encoding a long reply. It is short because a session gets two per event-loop turn, and another client
+/// may wait for two turns.
 const SHORT_US: u64 = 400;
 
 /// A time slice. It starts when it is first checked, so the first step always runs.

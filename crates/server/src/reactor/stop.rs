@@ -133,7 +133,7 @@ impl Reactor {
         self.ports.close(self.poller.registry());
     }
 
-    /// The last turn.
+    /// The last event-loop turn.
     pub(super) fn end(&mut self) -> Result<(), RunError> {
         // Clients that still wait get an error instead of a closed connection.
         self.store.abandon();

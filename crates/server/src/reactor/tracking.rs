@@ -8,11 +8,8 @@ use super::Reactor;
 use crate::run::RunError;
 
 impl Reactor {
-    pub(super) fn run_tracking_pending_action(
-        &mut self,
-        pending_action: TrackingPendingAction,
-    ) -> Result<(), RunError> {
-        match pending_action {
+    pub(super) fn run_tracking_action(&mut self, action: TrackingPendingAction) -> Result<(), RunError> {
+        match action {
             TrackingPendingAction::Find { id, client } => {
                 self.on_worker(0, move |first| first.find_target(id, client))
             }
@@ -48,7 +45,7 @@ impl Reactor {
         let place = self.connections.place_of_number(client);
         match place.and_then(|at| self.connections.get(at)?.session.as_target()) {
             Some(Redirect { connection, .. }) => {
-                self.run_tracking_pending_action(TrackingPendingAction::Read { connection, keys })
+                self.run_tracking_action(TrackingPendingAction::Read { connection, keys })
             }
             None => Ok(()),
         }

@@ -61,12 +61,12 @@ impl Reactor {
     }
 
     /// Carries out a pending action: work that a session cannot do by itself.
-    pub(super) fn run_pending_action(&mut self, pending_action: PendingAction) -> Result<(), RunError> {
+    pub(super) fn run_pending_action(&mut self, action: PendingAction) -> Result<(), RunError> {
         let (now_us, wall_ms) = (self.times.mono_us, self.times.wall_ms);
-        match pending_action {
+        match action {
             // `ACL LOG` covers the whole node, so the first worker keeps it.
             PendingAction::ResetLog | PendingAction::Log { .. } if !self.worker().is_first() => {
-                self.ask(0, |first| first.run_pending_action(pending_action))
+                self.ask(0, |first| first.run_pending_action(action))
             }
             PendingAction::Login {
                 id,
@@ -112,7 +112,7 @@ impl Reactor {
                 self.confirm(id)?;
             }
             PendingAction::Confirm { id } => self.confirm(id)?,
-            PendingAction::Tracking(pending_action) => self.run_tracking_pending_action(pending_action)?,
+            PendingAction::Tracking(action) => self.run_tracking_action(action)?,
         }
         Ok(())
     }

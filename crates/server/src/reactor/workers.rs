@@ -27,8 +27,8 @@ type Task = Box<dyn FnOnce(&mut Reactor) -> Result<(), RunError> + Send>;
 pub(crate) enum Message {
     Store(WorkerMessage),
     Task(Task),
-    /// A new connection to a peer, with the number of its link. Tasks run later in the turn, but this must be adopted
-    /// before the store sends its first message on it.
+    /// A new connection to a peer, with the number of its link. Tasks run later in the event-loop turn, but this must
+    /// be adopted before the store sends its first message on it.
     WorkerLink(WorkerLink, u64),
 }
 

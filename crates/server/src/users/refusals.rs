@@ -28,7 +28,7 @@ struct Entry {
 }
 
 impl Refusals {
-    /// Records a refusal. Returns how often it has occurred.
+    /// Records a refusal. Returns how many times it has occurred.
     pub(crate) fn add(&mut self, refusal: Refusal, wall_ms: u64) -> u64 {
         let is_alike = |entry: &Entry| {
             let other = &entry.refusal;

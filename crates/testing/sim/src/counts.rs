@@ -56,7 +56,7 @@ counts! {
         filled: u64,
         /// Changes of the placement.
         placement: PlacementCounts,
-        /// How often certain paths of the product were taken.
+        /// How many times certain paths of the product were taken.
         coverage: Coverage,
         /// Damage to stored data, and its repair.
         damage: DamageCounts,

@@ -149,7 +149,7 @@ impl World {
         for command in self.operators.placement.asked.drain(..) {
             self.oracles.tolerance.asked(&command);
         }
-        // Replies come before deaths, because a node may have replied in its last turn.
+        // Replies come before deaths, because a node may have replied in its last event-loop turn.
         while let Some((node, id, outcome)) = self.cluster.requests.ended.pop_front() {
             self.answered(node, id, &outcome)?;
         }

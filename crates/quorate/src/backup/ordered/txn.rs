@@ -1,4 +1,7 @@
-//! Reads `txn` as an MVCC snapshot at one timestamp, and holds back garbage collection's safe point meanwhile (B3).
+//! Backs up `txn`, the ordered key space with transactions, as an MVCC snapshot at one timestamp.
+//!
+//! Garbage collection may drop the versions that only a snapshot older than the *safe point* could read. So the backup
+//! holds the safe point back at its timestamp while it reads (B3).
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -19,7 +22,7 @@ use crate::cli::Failure;
 const HOLD: Duration = Duration::from_secs(3600);
 const RENEW_EVERY: Duration = Duration::from_secs(60);
 /// In multiples of `--timeout-ms`: how long a transaction that is committing is waited for.
-const LOCK_PATIENCE: u32 = 30;
+const LOCK_TIMEOUTS: u32 = 30;
 
 pub(super) async fn read(reading: &mut Reading<'_>) -> Result<(), Failure> {
     let ts = calls::timestamp(reading.cluster).await?;
@@ -41,6 +44,7 @@ async fn read_at(reading: &mut Reading<'_>, ts: u64) -> Result<(), Failure> {
     let mut left = Some(KeyRange::default());
     while let Some(range) = left {
         if renewed.is_none_or(|at| at.elapsed() > RENEW_EVERY) {
+            // The reply is the current safe point. If it is past `ts`, versions of the snapshot may be gone.
             if calls::number(reading.cluster, &renewal).await? > ts {
                 return Err(Failure::new(
                     "the safe point has passed the snapshot of `txn`; try again",
@@ -48,8 +52,10 @@ async fn read_at(reading: &mut Reading<'_>, ts: u64) -> Result<(), Failure> {
             }
             renewed = Some(Instant::now());
         }
+        // Waits for the rate limit, and renews the hold if that takes long.
         reading.pause(&renewal).await?;
         let (piece, rest) = piece(reading.cluster, ts, range).await?;
+        // Writes the piece out and declares it final: at a fixed timestamp, no piece has to be read again.
         reading.pass(&piece)?;
         (reading.sink)(Event::Keep)?;
         left = rest;
@@ -100,7 +106,7 @@ async fn piece(
 /// Waits until the lock's transaction has ended or expired. Returns its commit timestamp, if it committed.
 async fn outcome(cluster: &Cluster, lock: &LockInfo) -> Result<Option<u64>, Failure> {
     let begun = Instant::now();
-    while begun.elapsed() < cluster.timeout * LOCK_PATIENCE {
+    while begun.elapsed() < cluster.timeout * LOCK_TIMEOUTS {
         let current_ts = calls::timestamp(cluster).await?;
         let question = OrderedWrite::CheckStatus(CheckStatus {
             primary: lock.primary.clone(),

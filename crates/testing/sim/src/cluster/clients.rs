@@ -1,5 +1,5 @@
 //! The cluster's interface for Redis clients: opening connections, sending commands or requests, and collecting replies
-//! after a turn.
+//! after an event-loop turn.
 
 use quorate_proto::Feature;
 use quorate_resp::ClientLimits;

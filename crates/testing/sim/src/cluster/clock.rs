@@ -19,7 +19,7 @@ pub(crate) struct Clock {
     origin_us: u64,
     origin_mono_us: u64,
     origin_wall_us: i64,
-    /// How often the clock was set or changed its rate.
+    /// How many times the clock was set or changed its rate.
     changes: u64,
 }
 

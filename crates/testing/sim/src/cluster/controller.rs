@@ -1,4 +1,5 @@
-//! Accessors for the controller's state on the simulated nodes.
+//! Accessors for the state of the controller (the placement service in shard 0) on the simulated nodes. A node's
+//! replica of it is always on the first worker, `Process::first`.
 
 use quorate_controller::Controller;
 use quorate_proto::{Answer, ControlQuery, ShardRow, decode_shards};
@@ -22,7 +23,8 @@ impl Cluster {
         }
     }
 
-    /// Loads the controller's state from a node's engine. `None` if the node has no replica of it.
+    /// Loads the controller's state from a node's engine. `None` if the node is down, has no replica of it, or cannot
+    /// read it.
     pub(crate) fn controller_on(&self, node: usize) -> Option<Controller> {
         let rows = self.nodes[node].process.as_ref()?.first().controller_rows();
         let mut controller = Controller::default();

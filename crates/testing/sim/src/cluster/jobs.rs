@@ -13,7 +13,7 @@ use crate::rng::Rng;
 pub(super) struct Jobs {
     running: BTreeMap<u64, Job>,
     begun: u64,
-    /// Results for the worker's next turn.
+    /// Results for the worker's next event-loop turn.
     pub(super) ended: Vec<JobDone>,
 }
 

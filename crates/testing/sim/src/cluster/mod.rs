@@ -66,8 +66,8 @@ pub use turn::Connection;
 use turn::Stop;
 pub(crate) use turn::Turn;
 
-/// How often a removed store is told of its removal before it stays down.
-const RETURNS: u64 = 2;
+/// How many times a removed store starts and is told of its removal before it stays down.
+const REMOVED_STARTS_MAX: u64 = 2;
 
 pub(crate) struct Cluster {
     pub(crate) sim: Sim,
@@ -173,13 +173,16 @@ impl Cluster {
                 let how = Death::any(&mut self.sim.rng);
                 self.die(node, how, "stops");
             }
+            // The machine was declared lost, so it is expected to be turned away.
             Stop::Gone if state.is_gone => {
                 state.held_down = true;
                 self.die(node, Death::Kill, "stops");
             }
+            // Any other store may be turned away only if an operator removed it.
             Stop::Gone => return self.told_gone(node),
             Stop::Log(text) | Stop::Engine(text) | Stop::Broken(text) => return broken(text),
             Stop::Violation(found) => return violation(found.property, found.detail),
+            // The log kept asking for more housekeeping: a livelock.
             Stop::Endless(text) => return violation("housekeeping of the log ends", text),
         }
         Ok(())
@@ -190,11 +193,11 @@ impl Cluster {
     fn told_gone(&mut self, node: usize) -> Result<(), Violation> {
         let state = &mut self.nodes[node];
         if state.service != Some(Service::Removed) {
-            let detail = format!("node {} was told so, and is not", node + 1);
+            let detail = format!("node {} was told that it is removed, but it is not", node + 1);
             return Err(Violation::new("only a removed store is told that it is", detail));
         }
         state.told_removed += 1;
-        state.held_down = state.told_removed >= RETURNS || self.sim.is_healing;
+        state.held_down = state.told_removed >= REMOVED_STARTS_MAX || self.sim.is_healing;
         self.sim.counts.placement.told_gone += 1;
         self.die(node, Death::Kill, "is told that its id is gone");
         Ok(())
@@ -354,7 +357,8 @@ impl Cluster {
         }
     }
 
-    /// Sends a turn's messages to other nodes, directly or through a relay.
+    /// Sends the messages of a turn (one iteration of a node's event loop) to other nodes, directly or through a
+    /// circuit (a connection that a third node relays).
     pub(crate) fn send(&mut self, node: usize, turn: &mut Turn) {
         let Some(Process { relaying, .. }) = &mut self.nodes[node].process else {
             return;

@@ -39,7 +39,7 @@ pub(crate) struct Node {
     pub(crate) identity: Identity,
     /// The store's service state. `None` until the machine has joined and has an id.
     pub(crate) service: Option<Service>,
-    /// How often the store was told that it was removed.
+    /// How many times the store was told that it was removed.
     pub(crate) told_removed: u64,
     /// The highest cluster version that the latest process supports. `installed_release` is that of the next process.
     /// All nodes run the same code, and an older release is simulated by announcing a lower version to peers.
@@ -51,7 +51,7 @@ pub(crate) struct Node {
     pub(crate) process: Option<Process>,
     /// The number of workers of its latest process.
     pub(crate) workers: usize,
-    /// The status of each replica after the last turn.
+    /// The status of each replica after the last event-loop turn.
     pub(crate) status: Vec<ReplicaStatus>,
     /// The final `status` of the last process that ran a turn.
     status_at_death: Vec<ReplicaStatus>,

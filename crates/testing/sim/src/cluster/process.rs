@@ -1,7 +1,7 @@
 //! A simulated server process: its workers, their shared engine, and the messages between them.
 //!
-//! In one turn of the process, the workers run in random order until none has work left. To simulate thread scheduling,
-//! a worker is occasionally descheduled, until the next tick at most.
+//! In one event-loop turn of the process, the workers run in random order until none has work left. To simulate thread
+//! scheduling, a worker is occasionally descheduled, until the next tick at most.
 
 use std::collections::BTreeMap;
 
@@ -57,8 +57,8 @@ pub(crate) struct Process {
     /// The open peer connections, with the numbers that the workers give them. `link_count` is the last number.
     links: BTreeMap<StoreId, u64>,
     link_count: u64,
-    /// Messages from worker links, each with its receiving worker. They wait until the first worker has handed out the
-    /// links of new connections.
+    /// Messages from worker links (a worker's own connections to peers), each with its receiving worker. They wait
+    /// until the first worker has handed out the links of new connections.
     unread: Vec<(usize, Input)>,
     pub(crate) relaying: Relaying,
     /// The sum of all workers' counters after the last turn.

@@ -11,7 +11,7 @@ pub(crate) struct Relaying {
     pub(crate) circuits: Circuits,
     identity: Identity,
     process: u64,
-    /// Circuit messages that wait for the next turn, each with its last hop.
+    /// Circuit messages that wait for the next event-loop turn, each with its last hop.
     arrived: Vec<(StoreId, CircuitMessage)>,
 }
 

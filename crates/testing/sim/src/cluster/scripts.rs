@@ -25,7 +25,7 @@ pub(super) struct Rounds {
     worker: Option<Worker>,
     pub(super) running: BTreeMap<u64, Round>,
     begun: u64,
-    /// Results for the worker's next turn.
+    /// Results for the worker's next event-loop turn.
     pub(super) ended: Vec<Rounded>,
 }
 

@@ -1,5 +1,5 @@
-//! The server side of client connections. Each has a production [`ClientSession`], which runs within its worker's turn
-//! and may call the store's fast path, as in the server's reactor. Only the socket is simulated.
+//! The server side of client connections. Each has a production [`ClientSession`], which runs within its worker's
+//! event-loop turn and may call the store's fast path, as in the server's reactor. Only the socket is simulated.
 
 use std::collections::{BTreeMap, VecDeque};
 

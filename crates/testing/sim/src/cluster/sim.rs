@@ -50,7 +50,8 @@ impl Sim {
         next.map(|(_, event)| event)
     }
 
-    /// Records an event in the trace. `words` go into the digest, and `line` is its readable form.
+    /// Records an event in the trace. `words` go into the digest by which runs are compared: the first is an arbitrary
+    /// tag for the kind of event, the others are its details. `line` is the readable form.
     pub(crate) fn record(&mut self, words: &[u64], line: impl FnOnce() -> String) {
         self.trace.event(self.now_us, words, line);
     }

@@ -1,5 +1,5 @@
-//! Translates a `ClientRequest` into Redis commands, and a reply into a `ClientOutcome`. This is the inverse of what a
-//! session does.
+//! Translates a `ClientRequest` into Redis commands, and a reply into a `ClientOutcome`. The server's `ClientSession`
+//! does the inverse. So workloads can be written in terms of requests, and still exercise the real protocol code.
 
 use bytes::Bytes;
 use quorate_client_core::resp::Reply;
@@ -16,7 +16,8 @@ use quorate_store::{ClientOutcome, ClientRequest, Refusal, Target, error_replies
 /// A command with its arguments.
 pub(super) type Words = Vec<Bytes>;
 
-/// Prefixes of the errors for a command that needs a newer cluster version.
+/// Prefixes of the errors that a node gives during a rolling upgrade for a command that needs a newer cluster version.
+/// Such a command has not run.
 const TOO_NEW: [&str; 4] = [
     "ERR unknown command",
     "ERR WATCHMARK needs",
@@ -36,6 +37,7 @@ pub(super) fn commands_of(request: &ClientRequest) -> Option<(u8, Vec<Words>)> {
         (None, ForwardBody::Write(op)) => (0, vec![string_command(op)?]),
         (None, _) => return None,
     };
+    // An exactly-once write is prefixed with `ONCE client seq [ACK lowest]`.
     if let Some(session) = request.session {
         let mut once = words(
             "once",
@@ -62,14 +64,14 @@ pub(super) fn run_of(body: &ForwardBody) -> Option<(u8, &Run)> {
     }
 }
 
-/// Whether a session logs this command verbatim, even outside a transaction. Other commands become compact operations,
-/// which have no seed by which a checker could find them.
+/// Whether this command goes into the Raft log verbatim, as a `Run`, even outside a transaction. Checkers identify a
+/// logged command by the random seed of its `Run`. Other commands become compact operations, which have no seed.
 pub(crate) fn is_logged_whole(command: &[Bytes]) -> bool {
     commands::find(&command[0]).is_none_or(|spec| matches!(spec.route, Route::Whole))
 }
 
-/// Whether two runs have the same commands, ignoring the mark with which a session asks for a command's corrected
-/// behaviour.
+/// Whether two runs have the same commands, ignoring the version suffix that a node appends to the name of a command
+/// whose behaviour has changed between releases.
 pub(crate) fn has_same_commands(one: &Run, other: &Run) -> bool {
     let is_same =
         |(a, b): (&Words, &Words)| commands::unmarked(&a[0]) == commands::unmarked(&b[0]) && a[1..] == b[1..];
@@ -172,7 +174,8 @@ pub(super) enum Expected {
     Plain,
     /// Any reply, for commands that are logged verbatim.
     Whole,
-    /// The marks of `WATCHMARK`.
+    /// The reply of `WATCHMARK`: for each key a token (its mark), by which a later transaction checks that the key is
+    /// unchanged.
     Marks,
 }
 
@@ -225,6 +228,8 @@ impl Expected {
 
 /// The outcome for a cluster error. `None` if the error is the reply of a command that ran.
 fn failure_of(text: &str) -> Option<ClientOutcome> {
+    // The text is matched against each refusal's own text, rebuilt with the numbers found in it. In
+    // `MOVED slot host:port`, the second number is the port, which the simulator sets to the store's id.
     let mut numbers = text
         .split([' ', ':', ';'])
         .filter_map(|word| word.parse::<u64>().ok());

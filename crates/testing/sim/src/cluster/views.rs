@@ -13,7 +13,7 @@ impl Cluster {
         &self.shards
     }
 
-    /// Stores the status of a node's replicas after a turn.
+    /// Stores the status of a node's replicas after an event-loop turn.
     pub(crate) fn has_replicas(&mut self, node: usize, replicas: Vec<ReplicaStatus>) {
         for replica in &replicas {
             if let Err(at) = self.shards.binary_search(&replica.shard.0) {

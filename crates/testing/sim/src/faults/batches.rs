@@ -46,7 +46,7 @@ impl BatchTrigger {
         }
     }
 
-    /// Schedules the fault if a node's turn contains the awaited step. Returns whether it does.
+    /// Schedules the fault if a node's event-loop turn contains the awaited step. Returns whether it does.
     pub(super) fn fires(&mut self, cluster: &mut Cluster, node: usize, turn: &Turn) -> bool {
         let Some((node, shard)) = self.victim(node, turn) else {
             return false;

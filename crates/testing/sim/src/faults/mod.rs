@@ -62,7 +62,8 @@ impl Faults {
         }
     }
 
-    /// Fires the triggers for a node's turn, before its messages are sent. `num` is the number of the newest config.
+    /// Fires the triggers for a node's event-loop turn, before its messages are sent. `num` is the number of the newest
+    /// config.
     pub(crate) fn turned(&mut self, cluster: &mut Cluster, node: usize, turn: &Turn, num: u64) {
         if !cluster.sim.is_healing {
             self.batch_triggers

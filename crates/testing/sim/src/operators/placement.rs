@@ -18,7 +18,7 @@ use crate::violation::Violation;
 /// The first request id, between those of `shards` and `ids`.
 pub(super) const FIRST: u64 = 13 << 59;
 /// Virtual microseconds after which a joining machine asks again for an id.
-const PATIENCE_US: u64 = 3_000_000;
+const ASK_AGAIN_US: u64 = 3_000_000;
 /// Virtual microseconds between two attempts to remove a store.
 const REMOVAL_US: u64 = 1_500_000;
 /// The range of virtual microseconds between two joins in a growing cluster. It reaches from before the previous store
@@ -225,7 +225,7 @@ impl Placement {
         };
         self.ask(cluster, Intent::Admit(joining), ControlCommand::Admit(record));
         let step = PlacementStep::Birth;
-        cluster.sim.after(PATIENCE_US, Event::Placement(step));
+        cluster.sim.after(ASK_AGAIN_US, Event::Placement(step));
     }
 
     /// Checks a machine's new id, and schedules its first start.

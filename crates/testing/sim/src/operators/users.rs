@@ -154,7 +154,7 @@ impl Users {
         note_table(&mut self.tables, asked.change, &asked.table)
     }
 
-    /// Checks, after a node's turn, what each of its logged-in clients is allowed to do.
+    /// Checks, after a node's event-loop turn, what each of its logged-in clients is allowed to do.
     pub(crate) fn turned(&mut self, cluster: &Cluster, node: usize, now_us: u64) -> Result<(), Violation> {
         let process = cluster.nodes[node].process.as_ref();
         let (Some(process), Some(_)) = (process, cluster.sim.plan.load.change_users_us_max) else {

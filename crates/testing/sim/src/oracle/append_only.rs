@@ -1,7 +1,7 @@
 //! Oracle for Leader Append-Only: a leader never overwrites or deletes entries in its log (Raft, section 5.3, figure
 //! 3).
 //!
-//! The oracle notes every truncation, and fails at the end of the turn if the replica was leader throughout.
+//! The oracle notes every truncation, and fails at the end of the event-loop turn if the replica was leader throughout.
 
 use std::collections::BTreeMap;
 

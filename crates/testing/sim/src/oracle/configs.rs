@@ -33,7 +33,8 @@ pub(crate) struct Configs {
     known: Controller,
     /// All configs, indexed by number.
     all: Vec<Config>,
-    /// The index of a command whose effect was not seen, because the first process to apply it died in that turn.
+    /// The index of a command whose effect was not seen, because the first process to apply it died in that event-loop
+    /// turn.
     pub(crate) missed: Option<Index>,
 }
 

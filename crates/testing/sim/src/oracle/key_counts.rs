@@ -11,7 +11,7 @@ use quorate_store::kv::{self, Kind, Spaces, Stored, database_ranges};
 
 use crate::violation::Violation;
 
-/// The length of the prefix of every row key: kind and space.
+/// The length of the prefix of every row key: kind and space (the shard's key prefix).
 const HEADER: usize = 5;
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;

@@ -59,7 +59,7 @@ impl Leases {
     }
 
     /// Checks that a node which served a lease read leads some shard (L3). `replicas` are the node's replicas before
-    /// and after the turn.
+    /// and after the event-loop turn.
     pub(crate) fn check_used(
         node: usize,
         mut replicas: impl Iterator<Item = Standing>,

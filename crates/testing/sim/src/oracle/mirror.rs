@@ -26,7 +26,7 @@ pub(crate) struct Mirror {
     /// `None` if a process started with a compacted log whose base is not known to be committed.
     base_term: Option<Term>,
     entries: VecDeque<(Term, u64)>,
-    /// The replica's term after its last turn.
+    /// The replica's term after its last event-loop turn.
     pub(crate) seen_term: Term,
 }
 

@@ -161,7 +161,7 @@ impl Oracles {
         Ok(())
     }
 
-    /// Checks a log operation of a turn. Called before the turn's [`Oracles::status`].
+    /// Checks a log operation of an event-loop turn. Called before the turn's [`Oracles::status`].
     pub(crate) fn logged(&mut self, node: usize, op: &LogOp) -> Result<(), Violation> {
         match op {
             LogOp::Append { shard, entries } => {

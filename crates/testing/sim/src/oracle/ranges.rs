@@ -70,7 +70,7 @@ impl Ranges {
         newest.map_or(Span::NONE, |(_, span)| span.clone())
     }
 
-    /// Checks for gaps and overlaps at the end of a turn, if any range changed.
+    /// Checks for gaps and overlaps at the end of an event-loop turn, if any range changed.
     pub(crate) fn check(&mut self) -> Result<(), Violation> {
         if !std::mem::take(&mut self.is_news) {
             return Ok(());

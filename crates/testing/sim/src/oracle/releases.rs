@@ -15,7 +15,7 @@ use crate::violation::Violation;
 
 const KNOWN: &str = "a node gets only what its release knows";
 
-/// Checks the messages that a turn sent, and the sender's cluster version.
+/// Checks the messages that an event-loop turn sent, and the sender's cluster version.
 pub(super) fn check(cluster: &mut Cluster, node: usize, turn: &Turn) -> Result<(), Violation> {
     let Some(upgrade) = &cluster.sim.plan.upgrade else {
         return Ok(());

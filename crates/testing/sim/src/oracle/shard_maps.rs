@@ -31,7 +31,8 @@ pub(crate) struct ShardMaps {
 }
 
 impl ShardMaps {
-    /// Records, after a turn, the term in which a node leads the controller, if any, and its monotonic time.
+    /// Records, after an event-loop turn, the term in which a node leads the controller, if any, and its monotonic
+    /// time.
     pub(crate) fn leads(&mut self, node: usize, term: Option<Term>, mono_us: u64) {
         match term {
             None => {

@@ -23,7 +23,7 @@ impl SplitLease {
         }
     }
 
-    /// Checks a replica's status after a turn.
+    /// Checks a replica's status after an event-loop turn.
     pub(crate) fn seen(&self, at: At, status: &ReplicaStatus) -> Result<(), Violation> {
         let Some((term, index)) = self.0.get(&at) else {
             return Ok(());

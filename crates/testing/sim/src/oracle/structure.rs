@@ -22,7 +22,7 @@ use quorate_store::kv::{self, Kind, Spaces, Stored, database_ranges};
 
 use crate::violation::Violation;
 
-/// The length of the prefix of every row key: kind and space.
+/// The length of the prefix of every row key: kind and space (the shard's key prefix).
 const HEADER: usize = 5;
 /// The first of the reserved generations of databases that were never flushed. The shard's counter does not cover them.
 const UNCOUNTED: u64 = u64::MAX - (kv::DATABASES as u64 - 1);
@@ -300,7 +300,7 @@ mod tests {
 
     use super::*;
 
-    /// Checks a spread list with a deadline, in database 0 and in database 1, without the rows of one kind.
+    /// Checks a multi-row list with a deadline, in database 0 and in database 1, without the rows of one kind.
     fn without(kind: u8) -> Result<u64, &'static str> {
         let space = Space(1);
         let run = Run {

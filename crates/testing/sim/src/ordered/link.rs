@@ -23,7 +23,7 @@ use crate::linearizability::{History, Unit};
 use crate::plan::OrderedPlan;
 use crate::rng::Rng;
 
-const PATIENCE: Duration = Duration::from_secs(2);
+const RETRY_FOR: Duration = Duration::from_secs(2);
 
 /// What a client program asks the simulator to do.
 pub(super) enum Action {
@@ -139,7 +139,7 @@ impl SimLink {
     pub(super) async fn ask(&self, effect: Effect, body: &ForwardBody) -> Result<Answer, Error> {
         self.note_commit(body);
         let mut is_alive = self.survives(body).await;
-        let until = self.now() + PATIENCE;
+        let until = self.now() + RETRY_FOR;
         while is_alive {
             match self.wait(Action::Ask(body.clone())).await {
                 ClientOutcome::Done(answer) => return Ok(answer),
@@ -222,6 +222,6 @@ impl Link for SimLink {
     }
 
     fn patience(&self) -> Duration {
-        PATIENCE
+        RETRY_FOR
     }
 }

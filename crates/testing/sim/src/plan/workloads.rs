@@ -1,18 +1,20 @@
-//! Chooses a seed's workloads. A profile that is named after a workload always has it. The profile `everything` draws a
-//! mix for each seed, because running all workloads at once would cost several times as much, and each would get less
-//! done.
+//! Chooses which workloads (kinds of simulated clients) a simulation runs, from its random seed and its profile (a
+//! named preset of faults and workloads).
+//!
+//! A profile that is named after a workload always has it. The profile `everything` draws a mix for each seed, because
+//! running all workloads at once would cost several times as much, and each would get less done.
 
 use super::Profile;
 use crate::rng::Rng;
 
-/// The workloads that a seed has in addition to, or in place of, the clients of strings and collections.
+/// The optional workloads of a run. The basic workload, whose clients use strings and collections, is not listed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Workloads {
     /// Scripts, blocking commands, streams and messages.
     pub(super) queues: bool,
     /// Followers may serve the reads of strings and collections.
     pub(super) follower_reads: bool,
-    /// Transactions on ordered keys, and raw keys.
+    /// Clients of the two ordered key spaces: MVCC transactions on `txn`, and plain reads and writes on `raw`.
     pub(super) ordered: bool,
     /// Cross-shard transactions. Their clients flush database 0, so no other Redis workload runs with them.
     pub(super) transactions: bool,
@@ -20,6 +22,7 @@ pub(super) struct Workloads {
 
 impl Workloads {
     pub(super) fn draw(seed: u64, profile: Profile) -> Self {
+        // The constant keeps these draws independent of others from the same seed.
         let mut rng = Rng::new(seed ^ 0x3012_C10A);
         let mut has =
             |own: Profile, one_in| profile == own || profile == Profile::Everything && rng.one_in(one_in);

@@ -61,7 +61,7 @@ impl Queues {
         Ok(())
     }
 
-    /// Checks the messages that a turn delivered and sent.
+    /// Checks the messages that an event-loop turn delivered and sent.
     pub(crate) fn turned(
         &mut self,
         cluster: &mut Cluster,

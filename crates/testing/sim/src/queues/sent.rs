@@ -10,7 +10,8 @@ use quorate_store::{Blocked, ClientOutcome, ClientRequest, Input, ReadFrom, Requ
 use crate::cluster::{CONNECTION_LOST, Cluster, Ticket};
 use crate::violation::Violation;
 
-/// The first request id and stream id of this workload.
+/// The first request id and stream id of this workload. Each workload has its own range of ids, by which answers are
+/// routed back to it.
 pub(crate) const FIRST: u64 = 1 << 61;
 
 /// A command or a transaction, as it reaches a node.
@@ -22,7 +23,7 @@ pub struct Commands {
     pub database: u8,
     /// The commands. In database 0 the first key decides where they go.
     pub run: Run,
-    /// The session identity, for commands under ONCE.
+    /// The session and sequence number, if the commands are sent as an exactly-once write (`ONCE`).
     pub session: Option<Session>,
     /// The timeout in milliseconds, unless the command blocks.
     pub timeout_ms: u32,
@@ -49,7 +50,8 @@ impl Commands {
         key.map_or(DATABASES_SLOT, |key| kv::slot_of(key))
     }
 
-    /// The timeout of a blocking command in milliseconds, or 0 for none.
+    /// The timeout of a blocking command in milliseconds; `Some(0)` blocks forever. `None` if the command does not
+    /// block, and none does inside a transaction.
     pub(crate) fn blocks_ms(&self) -> Option<u64> {
         let command = self.run.commands.first().filter(|_| !self.run.is_transaction);
         Blocked::timeout_ms(command?)
@@ -101,7 +103,8 @@ impl SentCommands {
         ticket
     }
 
-    /// Hands commands that do not block to a node's store as one request, exactly as they are.
+    /// Like `send`, but bypasses the connection and the Redis protocol: the node's store gets the commands as one
+    /// request. They must not block.
     pub(crate) fn send_to_store(&mut self, cluster: &mut Cluster, node: usize, commands: Commands) -> Ticket {
         let (ticket, request) = self.begin(cluster, node, commands);
         if let Some(request) = request {

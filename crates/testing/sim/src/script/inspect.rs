@@ -102,7 +102,7 @@ impl World {
         self.cluster.nodes[node].is_up()
     }
 
-    /// The status of each replica of a node after its last turn. Empty while the node is down.
+    /// The status of each replica of a node after its last event-loop turn. Empty while the node is down.
     #[must_use]
     pub fn status(&self, node: usize) -> &[ReplicaStatus] {
         &self.cluster.nodes[node].status

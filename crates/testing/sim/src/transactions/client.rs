@@ -31,7 +31,7 @@ impl Client {
         }
     }
 
-    async fn ask_within(&mut self, lines: Vec<Words>, patience_us: Option<u64>) -> Vec<(u64, Reply)> {
+    async fn ask_within(&mut self, lines: Vec<Words>, timeout_us: Option<u64>) -> Vec<(u64, Reply)> {
         while !self.is_connected {
             self.harness.wait(Action::Connect).await;
             let lines = vec![words(if self.harness.one_in(3) {
@@ -43,7 +43,7 @@ impl Client {
                 .harness
                 .wait(Action::Ask {
                     lines,
-                    patience_us: None,
+                    timeout_us: None,
                 })
                 .await
                 .is_empty();
@@ -52,10 +52,10 @@ impl Client {
             }
         }
         let count = lines.len();
-        let replies = self.harness.wait(Action::Ask { lines, patience_us }).await;
+        let replies = self.harness.wait(Action::Ask { lines, timeout_us }).await;
         let has_failed = replies.iter().any(|(_, reply)| matches!(reply, Reply::Error(_)));
         self.is_connected = replies.len() == count && !has_failed;
-        if !self.is_connected && patience_us.is_none() {
+        if !self.is_connected && timeout_us.is_none() {
             self.harness.think(60_000).await;
         }
         replies
@@ -197,8 +197,8 @@ impl Client {
         }
     }
 
-    async fn attempt(&mut self, lines: &[Words], patience_us: Option<u64>) -> Result<Outcome, Violation> {
-        let replies = self.ask_within(lines.to_vec(), patience_us).await;
+    async fn attempt(&mut self, lines: &[Words], timeout_us: Option<u64>) -> Result<Outcome, Violation> {
+        let replies = self.ask_within(lines.to_vec(), timeout_us).await;
         self.outcome(replies.get(lines.len() - 1))
     }
 
@@ -220,10 +220,10 @@ impl Client {
         }
         let (seq, at) = (last + 1, lines.len() - 1);
         lines[at].splice(..0, words(&format!("once {id} {seq} ack {seq}")));
-        let patience_us = self
+        let timeout_us = self
             .harness
             .draw(|draw| draw.rng.one_in(3).then(|| draw.rng.range_log(100, 50_000)));
-        let mut outcome = self.attempt(&lines, patience_us).await?;
+        let mut outcome = self.attempt(&lines, timeout_us).await?;
         let repeats = if may_repeat && self.harness.one_in(2) {
             2
         } else {

@@ -31,10 +31,10 @@ pub(super) enum Action {
     ReadClock {
         slot: u16,
     },
-    /// The replies to these commands. There are fewer if the connection breaks or `patience_us` passes.
+    /// The replies to these commands. There are fewer if the connection breaks or `timeout_us` passes.
     Ask {
         lines: Vec<Words>,
-        patience_us: Option<u64>,
+        timeout_us: Option<u64>,
     },
 }
 

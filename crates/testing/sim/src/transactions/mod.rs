@@ -152,12 +152,12 @@ impl Transactions {
                 program.connection = cluster.open_connection(node);
                 Some(0)
             }
-            Some(Action::Ask { lines, patience_us }) => {
+            Some(Action::Ask { lines, timeout_us }) => {
                 program.awaited = Some(lines.len());
                 if let Some(connection) = program.connection {
                     cluster.send_commands(connection, &lines);
                 }
-                patience_us
+                timeout_us
             }
             None => unreachable!("a program only waits through `Harness::wait`"),
         };

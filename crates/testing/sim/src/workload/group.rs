@@ -117,8 +117,8 @@ impl Group {
         }
         let watched = watched.map(|(role, mark)| (draft.key(role), mark));
         let mut run = draft.finish(token.into());
-        // Outside MULTI, such a command would have no seed in the log, or would be refused under ONCE for having no
-        // key.
+        // Outside MULTI, such a command would have no seed (its identity) in the log, or would be refused under ONCE
+        // for having no key.
         let needs_multi = self.database == 0 && !is_logged_whole(&run.commands[0]) || run.keys.is_empty();
         run.is_transaction |= watched.is_some() || needs_multi;
         run.watched.extend(watched);

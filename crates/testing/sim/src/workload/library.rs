@@ -57,7 +57,7 @@ pub(super) struct Running {
     /// When the current state times out.
     pub(super) until_us: u64,
     pub(super) attempts: u64,
-    /// The outcome behind the last reply.
+    /// The outcome that the last reply stands for.
     pub(super) said: Option<ClientOutcome>,
 }
 
@@ -167,7 +167,7 @@ pub(super) fn micros(moment: Moment) -> u64 {
     moment.as_nanos().div_ceil(1000) as u64
 }
 
-/// The outcome that the library reported to the application. `said` is the outcome behind the last reply.
+/// The outcome that the library reported to the application. `said` is the outcome of the last reply.
 pub(super) fn outcome_of(result: &Result<Reply, Error>, said: Option<ClientOutcome>) -> ClientOutcome {
     match (result, said) {
         (Ok(_) | Err(Error::Refused(_)), Some(said)) => said,
