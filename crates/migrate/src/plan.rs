@@ -136,6 +136,13 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
+    fn of(writes: Vec<Write>) -> Self {
+        Self {
+            writes,
+            ..Self::default()
+        }
+    }
+
     fn counted(outcome: Outcome) -> Self {
         Self {
             outcome: Some(outcome),
@@ -161,10 +168,8 @@ impl Planner {
             }
             // Libraries belong to no database.
             Item::Library(code) if self.choices.database.is_some() => {
-                return self.plan(Item::LeftOut(LeftOut::other(
-                    Reason::Function,
-                    libraries::name_of(code),
-                )));
+                let left_out = LeftOut::other(Reason::Function, libraries::name_of(code));
+                return self.plan(Item::LeftOut(left_out));
             }
             Item::Command(command) if command.words[0] == "FUNCTION" && self.choices.database.is_some() => {
                 return self.plan(command.left_out(Reason::Function));
@@ -182,10 +187,7 @@ impl Planner {
             // These belong to no database. `Ignored` and `Replayed` only count commands that need no write.
             Item::Library(_) | Item::Ignored | Item::Replayed(_) => None,
         };
-        if from
-            .zip(self.choices.database)
-            .is_some_and(|(from, only)| from != only)
-        {
+        if matches!((from, self.choices.database), (Some(from), Some(only)) if from != only) {
             return Plan::default();
         }
         let database = self.choices.into.or(from).unwrap_or_default();
@@ -218,40 +220,27 @@ impl Planner {
                 words: libraries::load(code, self.replaces()),
             }],
             Item::Abandoned(key) if is_there => vec![self.drop_parts(database, &key.name)],
-            Item::Part(Part {
-                is_first: true,
-                is_last: true,
-                deadline_ms,
-                ..
-            })
-            | Item::Stream(Part {
-                is_first: true,
-                is_last: true,
-                deadline_ms,
-                ..
-            }) if has_passed(deadline_ms) => {
-                return Plan::counted(Outcome::Expired);
-            }
-            Item::Part(part) if is_there => self.part(database, &part),
-            Item::Stream(part) if is_there => self.part(database, &part),
-            Item::Part(Part {
-                key, is_last: true, ..
-            })
-            | Item::Stream(Part {
-                key, is_last: true, ..
-            }) => {
-                return self.plan(key.left_out(Reason::Database));
-            }
-            Item::Part(_) | Item::Stream(_) | Item::Abandoned(_) => Vec::new(),
+            Item::Abandoned(_) => Vec::new(),
+            Item::Part(part) => return self.plan_part(database, part),
+            Item::Stream(part) => return self.plan_part(database, part),
             Item::Command(command) if is_there => match self.command(database, &command) {
                 Some(writes) => writes,
                 None => return self.plan(command.left_out(Reason::CrossSlot)),
             },
             Item::Command(command) => return self.plan(command.left_out(Reason::Database)),
         };
-        Plan {
-            writes,
-            ..Plan::default()
+        Plan::of(writes)
+    }
+
+    fn plan_part(&self, database: u64, part: Part<impl Content>) -> Plan {
+        if part.is_first && part.is_last && has_passed(part.deadline_ms) {
+            Plan::counted(Outcome::Expired)
+        } else if database < u64::from(DATABASES) {
+            Plan::of(self.part(database, &part))
+        } else if part.is_last {
+            self.plan(part.key.left_out(Reason::Database))
+        } else {
+            Plan::default()
         }
     }
 
@@ -360,10 +349,8 @@ impl Planner {
                 write.database = 1;
             }
         }
-        if keys
-            .iter()
-            .all(|at| self.slot(database, &words[*at]) == write.slot)
-        {
+        let is_in_slot = |at: &usize| self.slot(database, &words[*at]) == write.slot;
+        if keys.iter().all(is_in_slot) {
             return Some(vec![write]);
         }
         let step = match &words[0][..] {

@@ -121,7 +121,7 @@ impl KeyFlags {
 /// Gives the failure of a command that had no answer, and changed nothing, this exit code.
 fn unanswered_as(code: u8, failure: Failure) -> Failure {
     match failure.code {
-        FAILED => Failure { code, ..failure },
+        FAILED => failure.with_code(code),
         _ => failure,
     }
 }

@@ -170,16 +170,21 @@ pub enum ConfigError {
     },
 }
 
+fn invalid(name: &'static str, value: impl ToString, rule: &str) -> ConfigError {
+    ConfigError::Invalid {
+        name,
+        value: value.to_string(),
+        rule: rule.to_owned(),
+    }
+}
+
 /// Refuses a data directory such as `~/db`, unless a directory with that literal name exists. Only a shell expands `~`.
 pub fn check_tilde(data: &Path) -> Result<(), ConfigError> {
     if !data.starts_with("~") || data.exists() {
         return Ok(());
     }
-    Err(ConfigError::Invalid {
-        name: "data",
-        value: data.display().to_string(),
-        rule: "only a shell replaces ~ by the home directory: write the whole path".to_owned(),
-    })
+    let rule = "only a shell replaces ~ by the home directory: write the whole path";
+    Err(invalid("data", data.display(), rule))
 }
 
 impl ServerConfig {

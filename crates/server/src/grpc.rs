@@ -80,11 +80,7 @@ pub(crate) fn spawn(
     });
     let mut listeners = Vec::new();
     for port in &config.grpc {
-        let failed = |source| RunError::Bind {
-            addr: port.listen,
-            what: "gRPC",
-            source,
-        };
+        let failed = RunError::bind("gRPC", port.listen);
         listeners.push((port.space, descriptors::listen(port.listen).map_err(failed)?));
         tracing::info!(key_space = %port.space, address = %port.listen, "serving gRPC");
     }
@@ -113,11 +109,9 @@ fn start_thread(
         ));
     }
     let (running, stopped) = oneshot::channel();
-    let thread = std::thread::Builder::new()
-        .name("grpc".to_owned())
-        .spawn(move || {
-            let _ = runtime.block_on(stopped);
-        })?;
+    let thread = std::thread::Builder::new().name("grpc".into()).spawn(move || {
+        let _ = runtime.block_on(stopped);
+    })?;
     Ok((running, thread))
 }
 

@@ -89,10 +89,10 @@ fn first_member(config: &ServerConfig) -> Result<(Bootstrap, StoreId), RunError>
             Ok((first, StoreId(1)))
         }
         // P7: a flag alone does not give a store its id.
-        (None, Some(_)) | (Some(_), None) => Err(DataDirError::NoBootstrap {
-            path: config.data.clone(),
+        (None, Some(_)) | (Some(_), None) => {
+            let path = config.data.clone();
+            Err(DataDirError::NoBootstrap { path }.into())
         }
-        .into()),
     }
 }
 
@@ -101,26 +101,16 @@ fn first_member(config: &ServerConfig) -> Result<(Bootstrap, StoreId), RunError>
 fn check_first_roles(first: &Bootstrap, own: StoreId, config: &ServerConfig) -> Result<(), RunError> {
     let roles = config.roles;
     let holds_controller = first.members()[0].iter().any(|(_, store)| *store == own);
-    let lacks = if holds_controller && !roles.controller {
-        Some(
-            "the first node alone, and the first three of --bootstrap, need the controller role: they hold its shard",
-        )
+    let reason = if holds_controller && !roles.controller {
+        "the first node alone, and the first three of --bootstrap, hold the controller's shard and need that role"
     } else if first.stores.len() > 1 && !roles.store {
-        Some(
-            "every member of --bootstrap holds shards with data at first; begin with one node, which may have the \
-             controller role alone, and let the others --join",
-        )
+        "every member of --bootstrap holds shards with data at first; begin with one node, which may have the \
+         controller role alone, and let the others --join"
     } else {
-        None
+        return Ok(());
     };
-    match lacks {
-        Some(reason) => Err(RunError::FirstRoles {
-            dir: config.data.clone(),
-            roles,
-            reason,
-        }),
-        None => Ok(()),
-    }
+    let dir = config.data.clone();
+    Err(RunError::FirstRoles { dir, roles, reason })
 }
 
 /// Formats the directory for this store. `first` is the cluster's initial state, if the store is an initial member.
@@ -165,13 +155,10 @@ fn format_as(
 
 /// The initial state of a cluster, which is the same on all initial members.
 pub(crate) fn first_state(cluster: ClusterId, bootstrap: &config::Bootstrap) -> Bootstrap {
+    let members = bootstrap.members.iter();
     Bootstrap {
         cluster,
-        stores: bootstrap
-            .members
-            .iter()
-            .map(|member| StoreId(member.store))
-            .collect(),
+        stores: members.map(|member| StoreId(member.store)).collect(),
         shards: bootstrap.shards as u16,
         replicas: bootstrap.replicas as u8,
     }

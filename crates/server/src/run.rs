@@ -128,6 +128,10 @@ impl RunError {
     pub(crate) fn os(what: &'static str) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Os { what, source }
     }
+
+    pub(crate) fn bind(what: &'static str, addr: SocketAddr) -> impl FnOnce(io::Error) -> Self {
+        move |source| Self::Bind { addr, what, source }
+    }
 }
 
 /// Runs a node until `shutdown` is set. Then transfers its leaderships and returns.

@@ -86,12 +86,8 @@ impl Node {
             open_metrics: config.open_metrics,
             dispatcher: http::dispatcher(senders, config.request_timeout_ms),
         };
-        let http =
-            http::spawn(config.http, Arc::clone(&shared), endpoint).map_err(|source| RunError::Bind {
-                addr: config.http,
-                what: "HTTP",
-                source,
-            })?;
+        let http = http::spawn(config.http, Arc::clone(&shared), endpoint)
+            .map_err(RunError::bind("HTTP", config.http))?;
 
         let view = ViewKeeper::new(config, self.book.peers(), &stores[0]);
         let mut changes = Changes::new(config, identity.cluster.0);
@@ -182,10 +178,6 @@ impl Node {
             first_token: FIRST_PEER_TOKEN,
         };
         let registry = poll.registry().try_clone().map_err(RunError::os("epoll"))?;
-        Peers::bind(peers, store.bindings()?, registry).map_err(|source| RunError::Bind {
-            addr: config.peer,
-            what: "peers",
-            source,
-        })
+        Peers::bind(peers, store.bindings()?, registry).map_err(RunError::bind("peers", config.peer))
     }
 }

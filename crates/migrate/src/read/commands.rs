@@ -101,22 +101,18 @@ impl Commands {
         if is_whole && matches!(&all[0][..], b"PING" | b"ECHO" | b"QUIT") {
             return Item::Ignored;
         }
+        let command = |words, keys| Command {
+            database: self.database,
+            place,
+            words,
+            keys,
+        };
         if is_whole && options.is_replay() {
-            return Item::Command(Command {
-                database: self.database,
-                place,
-                words: all,
-                keys: Vec::new(),
-            });
+            return Item::Command(command(all, Vec::new()));
         }
         let reason = match is_whole.then(|| inspect(&all)) {
             Some(Inspected::Write(keys)) if fits(&all, &keys, options.bytes_max) => {
-                return Item::Command(Command {
-                    database: self.database,
-                    place,
-                    words: all,
-                    keys,
-                });
+                return Item::Command(command(all, keys));
             }
             Some(Inspected::Read) => return Item::Ignored,
             Some(Inspected::Other) => Reason::NoWrite,

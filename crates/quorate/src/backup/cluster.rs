@@ -47,10 +47,7 @@ impl Cluster {
                 }
                 // No key is named, so there is no write that `quorate settle` could ask about.
                 Err(error @ Error::Unknown { .. }) => {
-                    return Err(Failure {
-                        message: error.to_string(),
-                        code: UNKNOWN,
-                    });
+                    return Err(Failure::new(error.to_string()).with_code(UNKNOWN));
                 }
                 result => return Ok(result?),
             }

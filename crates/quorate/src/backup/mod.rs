@@ -216,10 +216,7 @@ pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
         }
         if args.replace_ordered {
             let cleared = ordered::clear(&cluster).await;
-            cleared.map_err(|failure| Failure {
-                code: UNKNOWN,
-                ..failure
-            })?;
+            cleared.map_err(|failure| failure.with_code(UNKNOWN))?;
         }
         restore::check_no_ordered_keys(&cluster).await?;
         restore::restore(&cluster, (file, &path), args.common.rate).await

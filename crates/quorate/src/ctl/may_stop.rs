@@ -53,10 +53,7 @@ pub(super) fn run(target: &Target, args: &MayStop, format: Format) -> Result<(),
     drop(waiting);
     let answer = answer.map_err(|failure| match failure.code {
         USAGE => failure,
-        _ => Failure {
-            code: NO_ANSWER,
-            ..failure
-        },
+        _ => failure.with_code(NO_ANSWER),
     })?;
     let node = answer
         .number("store")

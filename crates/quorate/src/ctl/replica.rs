@@ -141,10 +141,8 @@ impl Change {
         // more, the change was made and undone.
         let before = row_of(&map, shard).and_then(|row| row.number("conf-ver"));
         let is_undone = |row: &Row| {
-            let has_risen = row
-                .number("conf-ver")
-                .zip(before)
-                .is_some_and(|(now, before)| now > before + 1);
+            let versions = row.number("conf-ver").zip(before);
+            let has_risen = versions.is_some_and(|(now, before)| now > before + 1);
             undone.is_some() && has_risen && row.numbers("stores") == held
         };
         let result = self.wait(target, wait, is_undone)?;

@@ -39,10 +39,7 @@ impl From<quorate_migrate::Failure> for Failure {
         match cause {
             Cause::Usage => Self::usage(message),
             Cause::Connection => Self::new(with_advice(&message)),
-            Cause::UnknownOutcome => Self {
-                message,
-                code: UNKNOWN,
-            },
+            Cause::UnknownOutcome => Self::new(message).with_code(UNKNOWN),
             Cause::Other => Self::new(message),
         }
     }

@@ -44,9 +44,6 @@ pub(crate) fn report(tally: &Tally, verb: &str, time: Duration, as_json: bool) -
 pub(crate) fn verdict(tally: &Tally) -> Result<(), Failure> {
     match tally.left_out.values().sum::<u64>() {
         0 => Ok(()),
-        count => Err(Failure {
-            message: format!("{count} left out"),
-            code: INCOMPLETE,
-        }),
+        count => Err(Failure::new(format!("{count} left out")).with_code(INCOMPLETE)),
     }
 }

@@ -4,7 +4,7 @@
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 
-use super::ConfigError;
+use super::{ConfigError, invalid};
 
 /// The headings that `-h` shows: what a first start needs.
 pub(super) const SHORT_HELP: [&str; 3] = ["Identity", "First start", "Addresses"];
@@ -230,11 +230,8 @@ pub(super) fn check<T: PartialOrd + Display>(
     if range.contains(value) {
         return Ok(());
     }
-    Err(ConfigError::Invalid {
-        name,
-        value: value.to_string(),
-        rule: format!("it must be from {}", between(range, begin)),
-    })
+    let rule = format!("it must be from {}", between(range, begin));
+    Err(invalid(name, value, &rule))
 }
 
 /// Converts a parsed value to the type that the node uses.
@@ -242,9 +239,6 @@ pub(super) fn convert<Given, Used>(name: &'static str, value: Given) -> Result<U
 where
     Given: Clone + Display + TryInto<Used, Error: Display>,
 {
-    value.clone().try_into().map_err(|error| ConfigError::Invalid {
-        name,
-        value: value.to_string(),
-        rule: error.to_string(),
-    })
+    let converted = value.clone().try_into();
+    converted.map_err(|error| invalid(name, value, &error.to_string()))
 }

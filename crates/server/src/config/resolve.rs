@@ -9,7 +9,7 @@ use quorate_storage::StoreId;
 use super::settings::SETTINGS;
 use super::{
     Bootstrap, ConfigError, ConfigLayer, GrpcPort, HostPort, HostPorts, LabelList, Members, Security,
-    ServerConfig, Settings,
+    ServerConfig, Settings, invalid,
 };
 
 impl ServerConfig {
@@ -147,11 +147,7 @@ fn bootstrap(
     if !members.iter().any(|m| m.store == own) {
         let listed: Vec<String> = members.iter().map(|m| m.store.to_string()).collect();
         let rule = format!("--bootstrap lists only {}", listed.join(", "));
-        return Err(ConfigError::Invalid {
-            name: "store_id",
-            value: own.to_string(),
-            rule,
-        });
+        return Err(invalid("store_id", own, &rule));
     }
     Ok(Some(Bootstrap {
         members,
@@ -159,14 +155,6 @@ fn bootstrap(
         shards,
         replicas,
     }))
-}
-
-fn invalid(name: &'static str, value: impl ToString, rule: &str) -> ConfigError {
-    ConfigError::Invalid {
-        name,
-        value: value.to_string(),
-        rule: rule.to_owned(),
-    }
 }
 
 /// The name must not contain spaces or commas: they separate fields in Sentinel messages and in the peer handshake.
@@ -304,14 +292,11 @@ fn advertised(
 
 fn unreachable(name: &'static str, value: &str) -> ConfigError {
     let flag = name.replace('_', "-");
-    ConfigError::Invalid {
-        name,
-        value: value.to_owned(),
-        rule: format!(
-            "others cannot connect to that: give the address or name by which they reach this node (--{flag}, QUORATE_{})",
-            name.to_uppercase()
-        ),
-    }
+    let rule = format!(
+        "others cannot connect to that: give the address or name by which they reach this node (--{flag}, QUORATE_{})",
+        name.to_uppercase()
+    );
+    invalid(name, value, &rule)
 }
 
 /// The machine's host name, if it is usable in an address.

@@ -42,7 +42,7 @@ pub(crate) struct Links {
     /// stays short, because a peer that gets no answers sends little.
     unbound: BTreeMap<StoreId, Vec<PeerEvent>>,
     /// The worker links of each [`PeerEvent::Up`] that is held in `unbound`.
-    held_worker_links: BTreeMap<StoreId, VecDeque<Vec<WorkerLink>>>,
+    held_links: BTreeMap<StoreId, VecDeque<Vec<WorkerLink>>>,
     /// Large responses that wait for their connection to drain, each with the time when its request expires.
     bulk_responses: Vec<(u64, StoreId, PeerMessage)>,
 }
@@ -232,7 +232,7 @@ impl Links {
             direct_events: Vec::new(),
             events: Vec::new(),
             unbound: BTreeMap::new(),
-            held_worker_links: BTreeMap::new(),
+            held_links: BTreeMap::new(),
             bulk_responses: Vec::new(),
         }
     }
@@ -240,7 +240,7 @@ impl Links {
     #[cold]
     fn hold(&mut self, store: StoreId, event: PeerEvent) {
         if matches!(event, PeerEvent::Up { relay: None, .. }) {
-            self.held_worker_links
+            self.held_links
                 .entry(store)
                 .or_default()
                 .push_back(self.peers.take_worker_links());
@@ -255,10 +255,7 @@ impl Links {
     }
 
     fn take_worker_links(&mut self, store: StoreId) -> Vec<WorkerLink> {
-        let held = self
-            .held_worker_links
-            .get_mut(&store)
-            .and_then(VecDeque::pop_front);
+        let held = self.held_links.get_mut(&store).and_then(VecDeque::pop_front);
         held.unwrap_or_else(|| self.peers.take_worker_links())
     }
 

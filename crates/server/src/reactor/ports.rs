@@ -58,11 +58,7 @@ impl Ports {
         let mut ports = Self::none(certificates);
         let for_tls = config.security.tls_listen.filter(|addr| *addr != config.listen);
         for addr in [config.listen].into_iter().chain(for_tls) {
-            let listener = descriptors::listen(addr).map_err(|source| RunError::Bind {
-                addr,
-                what: "clients",
-                source,
-            })?;
+            let listener = descriptors::listen(addr).map_err(RunError::bind("clients", addr))?;
             let mut listener = TcpListener::from_std(listener);
             registry
                 .register(&mut listener, LISTENER, Interest::READABLE)

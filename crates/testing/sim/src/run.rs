@@ -123,7 +123,7 @@ pub fn run_recorded(
     let mut world = World::new(seed, plan.clone(), options.trace.clone());
     world.stop_at(options.until_us);
     let result = panics::caught(|| both_phases(&mut world, &plan))
-        .unwrap_or_else(|said| Err(Violation::new(ASSERTION, said)));
+        .unwrap_or_else(|said| Violation::err(ASSERTION, said));
     let history = world.load.workload.take_history();
     let result = match result {
         Ok(recovery) => Ok(Report {
@@ -180,7 +180,7 @@ fn both_phases(world: &mut World, plan: &Plan) -> Result<Option<Recovery>, Viola
             "{operations} operations and {faults} faults in {} us",
             world.now_us()
         );
-        return Err(Violation::new("a run is not idle", detail));
+        return Violation::err("a run is not idle", detail);
     }
     Ok(Some(recovery))
 }

@@ -16,6 +16,11 @@ impl Violation {
         Self { property, detail }
     }
 
+    /// The result of a check that has failed.
+    pub(crate) fn err<T>(property: &'static str, detail: String) -> Result<T, Self> {
+        Err(Self::new(property, detail))
+    }
+
     /// The violation for a state engine that cannot be read.
     pub(crate) fn unreadable(error: impl Display) -> Self {
         Self::new("the state engine can be read", error.to_string())

@@ -33,7 +33,7 @@ impl Counter {
                 "a counter stands at {} after {} increments, of which {} were said not to be applied",
                 self.newest, self.begun, self.refused
             );
-            return Err(Violation::new(OUTCOME, detail));
+            return Violation::err(OUTCOME, detail);
         }
         Ok(())
     }
@@ -44,7 +44,7 @@ impl Counter {
             let detail = format!(
                 "an increment answers {value}; {floor} had been seen when it began, or another one answered it"
             );
-            return Err(Violation::new(LINEARIZABLE, detail));
+            return Violation::err(LINEARIZABLE, detail);
         }
         self.sees(value)
     }
@@ -61,7 +61,7 @@ impl Counter {
             let detail = format!(
                 "a read of a counter saw {value}; when it began, {floor} had been seen (a stale read)"
             );
-            return Err(Violation::new(LINEARIZABLE, detail));
+            return Violation::err(LINEARIZABLE, detail);
         }
         self.sees(value)
     }
@@ -74,7 +74,7 @@ impl Counter {
                 "a counter ends at {} after {acknowledged} acknowledged increments",
                 self.newest
             );
-            return Err(Violation::new("acknowledged writes are there in the end", detail));
+            return Violation::err("acknowledged writes are there in the end", detail);
         }
         Ok(())
     }

@@ -63,31 +63,25 @@ impl List {
 
     fn stands(&mut self, token: u32, position: usize) -> Result<(), Violation> {
         let Some(append) = self.appends.get_mut(&token) else {
-            return Err(Violation::new(
-                LINEARIZABLE,
-                format!("token {token}, which nobody appended, stands at {position}"),
-            ));
+            let detail = format!("token {token}, which nobody appended, stands at {position}");
+            return Violation::err(LINEARIZABLE, detail);
         };
         if append.fate == Fate::Refused {
-            return Err(Violation::new(
-                OUTCOME,
-                format!("token {token} stands at {position} although it was said not to be applied"),
-            ));
+            let detail = format!("token {token} stands at {position} although it was said not to be applied");
+            return Violation::err(OUTCOME, detail);
         }
         if let Some(first) = append.position.replace(position)
             && first != position
         {
-            return Err(Violation::new(
-                LINEARIZABLE,
-                format!("token {token} stands at {first} and at {position}"),
-            ));
+            let detail = format!("token {token} stands at {first} and at {position}");
+            return Violation::err(LINEARIZABLE, detail);
         }
         if position < append.floor {
             let detail = format!(
                 "token {token} stands at {position}, but when its append began, {} tokens had been seen already",
                 append.floor
             );
-            return Err(Violation::new(LINEARIZABLE, detail));
+            return Violation::err(LINEARIZABLE, detail);
         }
         Ok(())
     }
@@ -96,10 +90,8 @@ impl List {
     pub(crate) fn appended(&mut self, token: u32, bytes: i64) -> Result<(), Violation> {
         let version = bytes as usize / TOKEN_BYTES;
         if bytes <= 0 || !(bytes as usize).is_multiple_of(TOKEN_BYTES) {
-            return Err(Violation::new(
-                LINEARIZABLE,
-                format!("the append of token {token} answers a length of {bytes}"),
-            ));
+            let detail = format!("the append of token {token} answers a length of {bytes}");
+            return Violation::err(LINEARIZABLE, detail);
         }
         self.stands(token, version - 1)?;
         if let Some(append) = self.appends.get_mut(&token) {
@@ -109,10 +101,8 @@ impl List {
         let seen = self.known.get(version - 1).copied().unwrap_or(other);
         if other != token || seen != token {
             let other = if other == token { seen } else { other };
-            return Err(Violation::new(
-                LINEARIZABLE,
-                format!("tokens {token} and {other} both stand at {}", version - 1),
-            ));
+            let detail = format!("tokens {token} and {other} both stand at {}", version - 1);
+            return Violation::err(LINEARIZABLE, detail);
         }
         self.newest = self.newest.max(version);
         Ok(())
@@ -138,17 +128,15 @@ impl List {
             .map(|chunk| u32::from_be_bytes(chunk.try_into().unwrap_or_default()))
             .collect();
         if tokens.len() * TOKEN_BYTES != content.len() {
-            return Err(Violation::new(
-                LINEARIZABLE,
-                format!("a read of {} bytes is no list of tokens", content.len()),
-            ));
+            let detail = format!("a read of {} bytes is no list of tokens", content.len());
+            return Violation::err(LINEARIZABLE, detail);
         }
         if tokens.len() < floor {
             let detail = format!(
                 "a read saw {} tokens; when it began, {floor} had been seen already (a stale read)",
                 tokens.len()
             );
-            return Err(Violation::new(LINEARIZABLE, detail));
+            return Violation::err(LINEARIZABLE, detail);
         }
         let common = tokens.len().min(self.known.len());
         if let Some(at) = (0..common).find(|at| tokens[*at] != self.known[*at]) {
@@ -156,13 +144,13 @@ impl List {
                 "at {at} stands token {}, where {} was seen before",
                 tokens[at], self.known[at]
             );
-            return Err(Violation::new(LINEARIZABLE, detail));
+            return Violation::err(LINEARIZABLE, detail);
         }
         for (position, token) in tokens.iter().enumerate().skip(self.known.len()) {
             self.stands(*token, position)?;
             if let Some(place) = self.places.get(&position).filter(|place| *place != token) {
                 let detail = format!("at {position} stands token {token}, where {place} was acknowledged");
-                return Err(Violation::new(LINEARIZABLE, detail));
+                return Violation::err(LINEARIZABLE, detail);
             }
             self.known.push(*token);
         }
@@ -178,7 +166,7 @@ impl List {
                 .is_some_and(|position| self.known.get(position) == Some(token));
             if append.fate == Fate::Acknowledged && !there {
                 let detail = format!("token {token} was acknowledged and is not there in the end");
-                return Err(Violation::new("acknowledged writes are there in the end", detail));
+                return Violation::err("acknowledged writes are there in the end", detail);
             }
         }
         Ok(())

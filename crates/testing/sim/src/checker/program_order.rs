@@ -38,10 +38,7 @@ impl ProgramOrder {
                 "request {} saw {a:?}, but {}, sent after it on the same connection, {b:?}",
                 first.0, second.0
             );
-            Err(Violation::new(
-                "a connection's requests take effect in order",
-                detail,
-            ))
+            Violation::err("a connection's requests take effect in order", detail)
         };
         // The recorded requests are consistent with each other, so it is enough to compare with the two neighbours.
         if let Some((before, earlier)) = stream.range(..id).next_back()

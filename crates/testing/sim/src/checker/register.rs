@@ -53,10 +53,8 @@ impl Register {
     pub(crate) fn refused(&mut self, value: u32) -> Result<(), Violation> {
         self.refused.insert(value);
         if self.seen.contains(&value) {
-            return Err(Violation::new(
-                OUTCOME,
-                format!("value {value} was read although its SET was said not to be applied"),
-            ));
+            let detail = format!("value {value} was read although its SET was said not to be applied");
+            return Violation::err(OUTCOME, detail);
         }
         Ok(())
     }
@@ -70,7 +68,7 @@ impl Register {
             }
             if let Some(gone_us) = self.gone.get(&value).filter(|gone_us| **gone_us < begun_us) {
                 let detail = format!("value {value} was read again although it was gone at {gone_us} us");
-                return Err(Violation::new(LINEARIZABLE, detail));
+                return Violation::err(LINEARIZABLE, detail);
             }
         }
         self.holds(begun_us, now_us, value);

@@ -142,10 +142,8 @@ impl Cluster {
 
     /// Delivers a timer or I/O completion to a process.
     pub(crate) fn due(&mut self, node: usize, what: Due) -> Result<(), Violation> {
-        match self.nodes[node].due(&mut self.sim, what) {
-            Ok(()) => Ok(()),
-            Err(stop) => self.stopped(node, stop),
-        }
+        let result = self.nodes[node].due(&mut self.sim, what);
+        result.or_else(|stop| self.stopped(node, stop))
     }
 
     /// Delivers an input to a node.
@@ -159,7 +157,7 @@ impl Cluster {
         let state = &mut self.nodes[node];
         let violation = |property, detail: String| {
             let detail = format!("node {}: {detail}", node + 1);
-            Err(Violation::new(property, detail))
+            Violation::err(property, detail)
         };
         let broken = |detail| violation("a process stops only for what its disks do", detail);
         match stop {
@@ -194,7 +192,7 @@ impl Cluster {
         let state = &mut self.nodes[node];
         if state.service != Some(Service::Removed) {
             let detail = format!("node {} was told that it is removed, but it is not", node + 1);
-            return Err(Violation::new("only a removed store is told that it is", detail));
+            return Violation::err("only a removed store is told that it is", detail);
         }
         state.told_removed += 1;
         state.held_down = state.told_removed >= REMOVED_STARTS_MAX || self.sim.is_healing;
@@ -322,7 +320,7 @@ impl Cluster {
     fn refused(&mut self, by: usize, node: usize) -> Result<(), Violation> {
         if !self.nodes[node].is_impostor() {
             let detail = format!("node {} refuses node {}", by + 1, node + 1);
-            return Err(Violation::new("a store is known by its incarnation", detail));
+            return Violation::err("a store is known by its incarnation", detail);
         }
         self.nodes[node].held_down = true;
         self.die(node, Death::Kill, "is refused by a peer");
@@ -338,14 +336,12 @@ impl Cluster {
             if self.network.opened(side, other, number) {
                 self.input(side, Input::PeerDown { store });
             }
-            self.input(
-                side,
-                Input::PeerUp {
-                    store,
-                    version: self.nodes[side].release.min(self.nodes[other].release),
-                    timing: Some(self.sim.plan.timing_of(other)),
-                },
-            );
+            let up = Input::PeerUp {
+                store,
+                version: self.nodes[side].release.min(self.nodes[other].release),
+                timing: Some(self.sim.plan.timing_of(other)),
+            };
+            self.input(side, up);
         }
     }
 

@@ -172,7 +172,7 @@ impl Node {
                     "shard {shard} on node {}: the totals say {kept:?}, the table holds {counted:?}",
                     self.at + 1
                 );
-                Err(Violation::new("a session table's totals are exact", detail))
+                Violation::err("a session table's totals are exact", detail)
             }
             found => Ok(found.map(|(kept, _)| kept)),
         }

@@ -142,7 +142,7 @@ impl Requests {
         let Some(pipeline) = self.pipelines.get_mut(&connection) else {
             return Ok(Some(reply));
         };
-        let wrong = |property| Err(Violation::new(property, format!("{connection:?} gets {reply:?}")));
+        let wrong = |property| Violation::err(property, format!("{connection:?} gets {reply:?}"));
         match pipeline.awaited.pop_front() {
             None => return wrong("every request is answered once"),
             Some(Awaited::Setting) if !matches!(reply, Reply::Simple(_)) => {

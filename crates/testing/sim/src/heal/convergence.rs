@@ -33,7 +33,7 @@ pub(super) fn lacks(cluster: &mut Cluster, oracles: &mut Oracles) -> Result<Opti
         }
         if contents.windows(2).any(|pair| pair[0] != pair[1]) {
             let detail = format!("shard {shard}: {contents:?} at equal positions");
-            return Err(Violation::new("equal positions have equal digests", detail));
+            return Violation::err("equal positions have equal digests", detail);
         }
     }
     for node in cluster.members() {

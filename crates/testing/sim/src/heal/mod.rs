@@ -167,7 +167,7 @@ impl World {
         {
             if self.now_us() > until_us {
                 let detail = format!("{what}; {}", self.cluster.standing());
-                return Err(Violation::new(property, detail));
+                return Violation::err(property, detail);
             }
             self.run_until(self.now_us() + look_us)?;
         }

@@ -119,10 +119,7 @@ pub(super) fn check_configs(cluster: &mut Cluster, oracles: &mut Oracles) -> Res
         encode_config(&mut expected, oracles.configs.of(num));
         if said.is_some_and(|said| said != Answer::Bulk(expected.into())) {
             let detail = format!("config {num} of {newest} on node {}", leader + 1);
-            return Err(Violation::new(
-                "the configs that are told are those that are kept",
-                detail,
-            ));
+            return Violation::err("the configs that are told are those that are kept", detail);
         }
     }
     Ok(())

@@ -62,11 +62,11 @@ impl Given {
         let before = self.0.range(..end).next_back();
         if let Some((other, other_end)) = before.filter(|(_, other_end)| **other_end > first) {
             let detail = format!("{first}..{end} was given, and {other}..{other_end} before");
-            return Err(Violation::new(property, detail));
+            return Violation::err(property, detail);
         }
         if first < above {
             let detail = format!("{first}..{end} was asked for when all below {above} had been given");
-            return Err(Violation::new(property, detail));
+            return Violation::err(property, detail);
         }
         self.0.insert(first, end);
         Ok(())
@@ -140,10 +140,10 @@ impl Ids {
                     CommandError::OtherIncarnation | CommandError::StoreRemoved,
                 )),
             ) => Ok(()),
-            (Intent::Begin, other) => Err(Violation::new(ONCE, format!("a second bootstrap got {other:?}"))),
+            (Intent::Begin, other) => Violation::err(ONCE, format!("a second bootstrap got {other:?}")),
             (Intent::Impostor(of), other) => {
                 let detail = format!("whoever came as store {} got {other:?}", of + 1);
-                Err(Violation::new(IDENTITY, detail))
+                Violation::err(IDENTITY, detail)
             }
             (Intent::Ids(count), ClientOutcome::Done(Answer::Int(first))) => {
                 self.given.give(UNIQUE, *first as u64, count, above)
@@ -153,13 +153,13 @@ impl Ids {
             }
             (Intent::Timestamps(count), ClientOutcome::Done(other)) => {
                 let detail = format!("{count} timestamps were asked for, and the answer is {other:?}");
-                Err(Violation::new(TIMESTAMPS, detail))
+                Violation::err(TIMESTAMPS, detail)
             }
             // The request timed out without a leader.
             (Intent::Timestamps(_), _) => Ok(()),
             (Intent::Ids(count), other) => {
                 let detail = format!("{count} ids were asked for, and the answer is {other:?}");
-                Err(Violation::new(UNIQUE, detail))
+                Violation::err(UNIQUE, detail)
             }
         }
     }

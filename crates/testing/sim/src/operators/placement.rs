@@ -114,7 +114,7 @@ impl Placement {
             (Intent::Invalid(_), ClientOutcome::Done(Answer::Error(_))) | (Intent::Change, _) => Ok(()),
             (Intent::Invalid(command), other) => {
                 let detail = format!("{command:?} got {other:?}");
-                Err(Violation::new("what cannot be is refused", detail))
+                Violation::err("what cannot be is refused", detail)
             }
             (Intent::Admit(joining), ClientOutcome::Done(Answer::Bulk(bytes))) => {
                 let admission = decode_admission(bytes).map_err(|error| {
@@ -245,7 +245,7 @@ impl Placement {
         let expected = (cluster.nodes[0].identity.cluster, StoreId(node as u64 + 1));
         if (identity.cluster, identity.store) != expected {
             let detail = format!("the machine that would be n{} got {admission:?}", node + 1);
-            return Err(Violation::new("a new store gets the next id, once", detail));
+            return Violation::err("a new store gets the next id, once", detail);
         }
         self.joining.take_if(|other| *other == joining);
         let state = &mut cluster.nodes[node];
@@ -273,7 +273,7 @@ fn not_admitted(cluster: &Cluster, joining: Joining, outcome: &ClientOutcome) ->
         ClientOutcome::Done(Answer::Error(CommandError::StoreRemoved)) if is_removed => Ok(()),
         _ => {
             let detail = format!("the machine that would be n{} got {outcome:?}", joining.node + 1);
-            Err(Violation::new("a new store is admitted", detail))
+            Violation::err("a new store is admitted", detail)
         }
     }
 }

@@ -36,7 +36,7 @@ impl<T> Questions<T> {
             _ => {
                 let (node, id) = (node + 1, id.0);
                 let detail = format!("node {node} answers question {id} again, or one that it never got");
-                Err(Violation::new("every request is answered once", detail))
+                Violation::err("every request is answered once", detail)
             }
         }
     }

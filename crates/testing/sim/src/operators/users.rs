@@ -170,10 +170,8 @@ impl Users {
         );
         let (change, bytes) = (copy.get().edition.change, &copy.get().table);
         let fail = |property, what: &str| {
-            Err(Violation::new(
-                property,
-                format!("node {} is at change {change}: {what}", node + 1),
-            ))
+            let detail = format!("node {} is at change {change}: {what}", node + 1);
+            Violation::err(property, detail)
         };
         if change != server.change {
             note_table(&mut self.tables, change, bytes)?;
@@ -276,10 +274,8 @@ fn may_read(login: &Login, key: u64) -> bool {
 
 fn note_table(tables: &mut BTreeMap<u64, Vec<u8>>, change: u64, table: &[u8]) -> Result<(), Violation> {
     if tables.entry(change).or_insert_with(|| table.to_vec()) != table {
-        return Err(Violation::new(
-            ONE,
-            format!("there are two changes with the number {change}"),
-        ));
+        let detail = format!("there are two changes with the number {change}");
+        return Violation::err(ONE, detail);
     }
     Ok(())
 }

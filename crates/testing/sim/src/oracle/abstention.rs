@@ -58,7 +58,7 @@ impl Abstention {
             "shard {shard}: node {} is for replica {to} in term {term}",
             node + 1
         );
-        Err(Violation::new(property, detail))
+        Violation::err(property, detail)
     }
 }
 

@@ -39,7 +39,7 @@ impl AppendOnly {
                     at.1,
                     at.0 + 1
                 );
-                Err(Violation::new("leader append-only", detail))
+                Violation::err("leader append-only", detail)
             }
             _ => Ok(()),
         }

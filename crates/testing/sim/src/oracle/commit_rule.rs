@@ -25,10 +25,7 @@ pub(crate) fn check_commit(
         at.0 + 1,
         entry_term.unwrap_or_default()
     );
-    Err(Violation::new(
-        "a leader commits by counting in its own term",
-        detail,
-    ))
+    Violation::err("a leader commits by counting in its own term", detail)
 }
 
 #[cfg(test)]

@@ -84,7 +84,7 @@ impl Configs {
         let (before, after) = (self.known.history().deltas(), now.history().deltas());
         if !after.starts_with(before) {
             let detail = format!("{after:?} after {before:?}");
-            return Err(Violation::new(FIXED, detail));
+            return Violation::err(FIXED, detail);
         }
         let mut config = self.newest().clone();
         let mut all = Vec::new();
@@ -96,18 +96,16 @@ impl Configs {
         }
         if config != *now.history().newest() {
             let detail = format!("{:?}, and the deltas come to {config:?}", now.history().newest());
-            return Err(Violation::new(FIXED, detail));
+            return Violation::err(FIXED, detail);
         }
         for store in self.known.stores().keys().chain(now.stores().keys()) {
             let (was, is) = (self.known.service(*store), now.service(*store));
             if was == Service::Removed && is != was {
-                return Err(Violation::new(GONE, format!("store {store} is {is:?}")));
+                return Violation::err(GONE, format!("store {store} is {is:?}"));
             }
             if is == Service::Removed && config.groups.values().any(|stores| stores.contains(store)) {
-                return Err(Violation::new(
-                    GONE,
-                    format!("store {store} is in a group: {config:?}"),
-                ));
+                let detail = format!("store {store} is in a group: {config:?}");
+                return Violation::err(GONE, detail);
             }
         }
         let stores = now.stores().keys();
@@ -136,7 +134,7 @@ fn check_next(
 ) -> Result<(), Violation> {
     if config.num != earlier.num + 1 {
         let detail = format!("{} after {}", config.num, earlier.num);
-        return Err(Violation::new(FIXED, detail));
+        return Violation::err(FIXED, detail);
     }
     check_whole(config)?;
     let comes = |group: &&GroupId| !earlier.groups.contains_key(*group);
@@ -168,11 +166,11 @@ fn check_next(
         return Ok(());
     }
     let detail = format!("{delta:?} of {earlier:?}");
-    Err(Violation::new("a config changes one thing", detail))
+    Violation::err("a config changes one thing", detail)
 }
 
 fn check_whole(config: &Config) -> Result<(), Violation> {
-    let broken = |what: &str| Err(Violation::new(WHOLE, format!("{what}: {config:?}")));
+    let broken = |what: &str| Violation::err(WHOLE, format!("{what}: {config:?}"));
     if !are_whole(config.shards.values().map(|place| &place.span)) {
         return broken("slots");
     }
@@ -216,7 +214,7 @@ fn check_balanced(earlier: &Config, config: &Config, moved: usize) -> Result<(),
             "{had:?} became {has:?} with {moved} moves, {} would do",
             shards - kept
         );
-        return Err(Violation::new(BALANCED, detail));
+        return Violation::err(BALANCED, detail);
     }
     Ok(())
 }

@@ -17,7 +17,7 @@ pub(crate) fn overlaps(node: usize, routes: &[ShardRoute]) -> Result<(), Violati
                 pair[1].shard,
                 pair[1].span.start()
             );
-            return Err(Violation::new("every slot is in exactly one shard", detail));
+            return Violation::err("every slot is in exactly one shard", detail);
         }
     }
     Ok(())
@@ -35,13 +35,13 @@ pub(crate) fn check(node: usize, routes: &[ShardRoute]) -> Result<(), Violation>
                 route.shard,
                 route.span
             );
-            return Err(Violation::new("every slot is in exactly one shard", detail));
+            return Violation::err("every slot is in exactly one shard", detail);
         }
         end = route.span.end();
     }
     if end != whole.end() {
         let detail = format!("node {}: the last shard ends at {end}", node + 1);
-        return Err(Violation::new("every slot is in exactly one shard", detail));
+        return Violation::err("every slot is in exactly one shard", detail);
     }
     Ok(())
 }

@@ -53,7 +53,7 @@ impl Durable {
                 at.1,
                 at.0 + 1
             );
-            Err(Violation::new("what was vouched for survives", detail))
+            Violation::err("what was vouched for survives", detail)
         };
         if after.last() < acknowledged_up_to {
             return violation(format!("the log ends at {} after a crash", after.last()));

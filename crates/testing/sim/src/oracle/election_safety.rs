@@ -36,7 +36,7 @@ impl ElectionSafety {
             return Ok(());
         }
         let detail = format!("shard {shard} term {term}: replicas {first} and {replica} both led");
-        Err(Violation::new("election safety", detail))
+        Violation::err("election safety", detail)
     }
 
     /// The nodes that think that they lead a shard, and their terms.

@@ -32,7 +32,7 @@ pub(super) fn check(view: &dyn View, spaces: Spaces, slots: &Range<u16>) -> Resu
         kept.get(row),
         scanned.get(row)
     );
-    Err(Violation::new("the counts of keys are those of a scan", detail))
+    Violation::err("the counts of keys are those of a scan", detail)
 }
 
 fn kept(view: &dyn View, spaces: Spaces) -> Result<Rows, EngineError> {

@@ -68,7 +68,7 @@ impl LeaderCompleteness {
                 "shard {shard}: entry {index} was committed with term {}, then with term {term}",
                 known.0
             );
-            return Err(Violation::new("a committed entry never changes", detail));
+            return Violation::err("a committed entry never changes", detail);
         }
         let newest = self.newest.entry(shard).or_default();
         *newest = index.max(*newest);
@@ -114,7 +114,7 @@ impl LeaderCompleteness {
             log.get(index)
                 .map_or("none there".into(), |(term, _)| format!("one of term {term}")),
         );
-        Err(Violation::new("leader completeness", detail))
+        Violation::err("leader completeness", detail)
     }
 }
 

@@ -55,7 +55,7 @@ impl Leases {
             return Ok(());
         }
         let detail = format!("shard {}: node {} has one in term {term}", at.1, at.0 + 1);
-        Err(Violation::new("no lease before the term's first entry", detail))
+        Violation::err("no lease before the term's first entry", detail)
     }
 
     /// Checks that a node which served a lease read leads some shard (L3). `replicas` are the node's replicas before
@@ -68,7 +68,7 @@ impl Leases {
             return Ok(());
         }
         let detail = format!("node {} leads nothing", node + 1);
-        Err(Violation::new("only a leader reads under a lease", detail))
+        Violation::err("only a leader reads under a lease", detail)
     }
 
     /// Checks two replicas of a shard, observed at the same instant.
@@ -87,7 +87,7 @@ impl Leases {
                         ""
                     }
                 );
-                return Err(Violation::new("one lease at a time", detail));
+                return Violation::err("one lease at a time", detail);
             }
         }
         Ok(())

@@ -66,7 +66,7 @@ impl LogBounds {
             bytes_max,
             entries_max
         );
-        Err(Violation::new("the log stays within its bounds", detail))
+        Violation::err("the log stays within its bounds", detail)
     }
 
     /// Forgets a replica that no longer exists.
@@ -81,13 +81,13 @@ impl LogBounds {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use quorate_raft::{ReplicaId, Role, Term};
     use quorate_request::Span;
     use quorate_storage::ShardId;
 
-    fn status(base: u64, applied: u64, log_bytes: u64) -> ReplicaStatus {
+    pub(in crate::oracle) fn status(base: u64, applied: u64, log_bytes: u64) -> ReplicaStatus {
         ReplicaStatus {
             shard: ShardId(1),
             replica: ReplicaId(1),

@@ -25,10 +25,8 @@ impl LogMatching {
         prev: Option<Term>,
     ) -> Result<(), Violation> {
         let violation = |what: String| {
-            Err(Violation::new(
-                "log matching",
-                format!("shard {shard}: two logs hold entry {index} of term {term} {what}"),
-            ))
+            let detail = format!("shard {shard}: two logs hold entry {index} of term {term} {what}");
+            Violation::err("log matching", detail)
         };
         match self.0.entry((shard, index, term)) {
             Entry::Vacant(vacant) => {

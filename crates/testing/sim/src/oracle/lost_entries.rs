@@ -46,7 +46,7 @@ impl LostEntries {
                     at.1,
                     at.0 + 1
                 );
-                Err(Violation::new("a damaged replica is quarantined", detail))
+                Violation::err("a damaged replica is quarantined", detail)
             }
             _ => Ok(()),
         }

@@ -30,7 +30,7 @@ impl Members {
                 at.0 + 1,
                 first + 1
             );
-            return Err(Violation::new("a replica id stands for one replica", detail));
+            return Violation::err("a replica id stands for one replica", detail);
         }
         match self.erased.get(&at) {
             Some(erased) if replica <= *erased => {
@@ -39,7 +39,7 @@ impl Members {
                     at.1,
                     at.0 + 1
                 );
-                Err(Violation::new("what was erased never comes back", detail))
+                Violation::err("what was erased never comes back", detail)
             }
             _ => Ok(()),
         }
@@ -77,7 +77,7 @@ impl Members {
             }
             let detail =
                 format!("shard {shard}: replica {replica} becomes a voter at {index} without any of it");
-            return Err(Violation::new("who becomes a voter has the state", detail));
+            return Violation::err("who becomes a voter has the state", detail);
         }
         Ok(())
     }

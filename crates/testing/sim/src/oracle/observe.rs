@@ -302,7 +302,7 @@ impl Oracles {
     pub(crate) fn check_decided(&mut self, cluster: &mut Cluster, node: usize) -> Result<(), Violation> {
         let Some(controller) = cluster.controller_on(node) else {
             let detail = format!("on node {}", node + 1);
-            return Err(Violation::new("the controller's rows can be read", detail));
+            return Violation::err("the controller's rows can be read", detail);
         };
         // A store may be told to drain before it has registered, and no further command may follow.
         for node in &mut cluster.nodes {
@@ -323,7 +323,7 @@ impl Oracles {
             let mut shards = cluster.shards().iter();
             if let Some(shard) = shards.find(|shard| cluster.holders(**shard).contains(&store)) {
                 let detail = format!("shard {shard} has a replica on store {store}");
-                return Err(Violation::new("only an empty store is removed", detail));
+                return Violation::err("only an empty store is removed", detail);
             }
         }
         Ok(())
@@ -379,7 +379,7 @@ impl Oracles {
                 "shard {shard} on node {}: memory holds another log than what was given to the disk",
                 node + 1
             );
-            return Err(Violation::new("the log in memory is the one on disk", detail));
+            return Violation::err("the log in memory is the one on disk", detail);
         }
         Ok(())
     }
@@ -430,7 +430,7 @@ fn check_impostor(node: usize, turn: &Turn) -> Result<(), Violation> {
         None => Ok(()),
         Some((id, outcome)) => {
             let detail = format!("node {} answers request {}: {outcome:?}", node + 1, id.0);
-            Err(Violation::new("who was refused serves nobody", detail))
+            Violation::err("who was refused serves nobody", detail)
         }
     }
 }
@@ -456,7 +456,7 @@ fn check_leaving(process: &Process, node: usize, log: &[LogOp]) -> Result<(), Vi
                 node + 1,
                 of.conf_state
             );
-            return Err(Violation::new("who leaves a joint configuration stays", detail));
+            return Violation::err("who leaves a joint configuration stays", detail);
         }
     }
     Ok(())

@@ -43,7 +43,7 @@ impl Ranges {
                 "shard {shard} in version {version} has {span} on node {} and had {known:?}",
                 node + 1
             );
-            return Err(Violation::new(PROPERTY, detail));
+            return Violation::err(PROPERTY, detail);
         }
         let newest = self.newest.entry(shard).or_insert((0, Span::NONE));
         if version > newest.0 {
@@ -76,10 +76,8 @@ impl Ranges {
             return Ok(());
         }
         if !are_whole(self.newest.values().map(|(_, span)| span)) {
-            return Err(Violation::new(
-                PROPERTY,
-                format!("the shards are {:?}", self.all()),
-            ));
+            let detail = format!("the shards are {:?}", self.all());
+            return Violation::err(PROPERTY, detail);
         }
         Ok(())
     }
@@ -87,36 +85,17 @@ impl Ranges {
 
 #[cfg(test)]
 mod tests {
-    use quorate_raft::{Index, ReplicaId, Role, Term};
     use quorate_request::SLOTS;
 
     use super::*;
+    use crate::oracle::log_bounds;
 
     fn status(shard: u64, version: u64, (start, end): (u16, u16)) -> ReplicaStatus {
         ReplicaStatus {
             shard: ShardId(shard),
-            replica: ReplicaId(1),
-            role: Role::Follower,
-            term: Term(2),
-            leader: None,
-            voters: 1,
-            commit: Index(1),
-            applied: Index(1),
-            last: Index(1),
-            log_base: Index(1),
-            log_bytes: 0,
-            log_held: false,
-            lease: false,
-            rebuild: None,
-            conf_ver: 1,
             version,
             span: Span::from_slots(start..end),
-            changing: false,
-            sessions: quorate_proto::SessionTotals::default(),
-            installing: false,
-            asleep: false,
-            catching_up: false,
-            held_ms: 0,
+            ..log_bounds::tests::status(1, 1, 0)
         }
     }
 

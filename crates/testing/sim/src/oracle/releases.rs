@@ -37,7 +37,7 @@ pub(super) fn check(cluster: &mut Cluster, node: usize, turn: &Turn) -> Result<(
                 node + 1,
                 receiver.release
             );
-            return Err(Violation::new(KNOWN, detail));
+            return Violation::err(KNOWN, detail);
         }
     }
     let stores = sender.process.iter().flat_map(|process| process.stores());
@@ -55,7 +55,7 @@ pub(super) fn check(cluster: &mut Cluster, node: usize, turn: &Turn) -> Result<(
             node + 1,
             old + 1
         );
-        return Err(Violation::new(KNOWN, detail));
+        return Violation::err(KNOWN, detail);
     }
     if version > upgrade.from && !cluster.sim.is_healing {
         coverage.upgrades_under_faults = 1;

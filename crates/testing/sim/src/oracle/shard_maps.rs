@@ -65,7 +65,7 @@ impl ShardMaps {
                     last.shard,
                     row.age_ms
                 );
-                return Err(Violation::new(OWN, detail));
+                return Violation::err(OWN, detail);
             }
             let age = (last.epoch.version, last.epoch.conf_ver, last.term);
             let before = lead.known.insert(last.shard, age);
@@ -75,7 +75,7 @@ impl ShardMaps {
                     node + 1,
                     last.shard
                 );
-                return Err(Violation::new(ONWARD, detail));
+                return Violation::err(ONWARD, detail);
             }
         }
         Ok(())

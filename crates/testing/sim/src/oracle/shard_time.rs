@@ -25,7 +25,7 @@ impl ShardTime {
             *newest_ms = stamp_ms;
         } else if let Some(time_ms) = time_ms().filter(|time_ms| time_ms < newest_ms) {
             let detail = format!("shard {shard}: it was {newest_ms} ms and is {time_ms} ms");
-            return Err(Violation::new("a shard's time never goes back", detail));
+            return Violation::err("a shard's time never goes back", detail);
         }
         Ok(())
     }

@@ -37,7 +37,7 @@ impl SplitLease {
             at.1,
             at.0 + 1
         );
-        Err(Violation::new("no lease while a split is under way", detail))
+        Violation::err("no lease while a split is under way", detail)
     }
 
     /// Forgets a replica that no longer exists.

@@ -38,7 +38,7 @@ impl StateMachine {
             at.0 + 1,
             first.0
         );
-        Err(Violation::new("state machine safety", detail))
+        Violation::err("state machine safety", detail)
     }
 
     /// Forgets the entries from `first` on, which an unsafe recovery dropped.
@@ -65,7 +65,7 @@ impl StateMachine {
             at.0 + 1,
             node + 1
         );
-        Err(Violation::new("equal positions have equal digests", detail))
+        Violation::err("equal positions have equal digests", detail)
     }
 }
 

@@ -86,7 +86,7 @@ pub(super) fn check(view: &dyn View, spaces: Spaces) -> Result<u64, Violation> {
         if let Use::Collection(counted, found) = used {
             if counted != found {
                 let detail = format!("generation {generation} has {found} rows, not {counted}");
-                return Err(Violation::new("a collection has the rows that it counts", detail));
+                return Violation::err("a collection has the rows that it counts", detail);
             }
             spread += 1;
         }
@@ -134,7 +134,7 @@ impl Scan<'_> {
                 return Ok(());
             }
         };
-        Err(Violation::new("a generation has one use", detail))
+        Violation::err("a generation has one use", detail)
     }
 
     fn mark(&mut self, (row, _): &Pair) -> Result<(), Violation> {
@@ -154,7 +154,7 @@ impl Scan<'_> {
         let stored = Stored::decode(value).map_err(Violation::unreadable)?;
         if self.is_converted && kv::encodings::is_old(&stored) && self.is_of_clients(row)? {
             let detail = format!("\"{}\" has one", row.escape_ascii());
-            return Err(Violation::new("a converted shard has no old forms", detail));
+            return Violation::err("a converted shard has no old forms", detail);
         }
         let mut due_ms = stored.deadline_ms;
         if stored.kind == Kind::Hash && stored.payload.first() == Some(&2) {
@@ -175,7 +175,7 @@ impl Scan<'_> {
             };
             if self.view.get(&entry).map_err(Violation::unreadable)?.is_none() {
                 let detail = format!("that of \"{}\" is not", row.escape_ascii());
-                return Err(Violation::new("every deadline is in the expiry index", detail));
+                return Violation::err("every deadline is in the expiry index", detail);
             }
         }
         if stored.is_chunked {
@@ -252,7 +252,7 @@ impl Scan<'_> {
                 let first = u64::from(u32::from_be_bytes(field(row, row.len() - 4)?)) * CHUNK_BYTES;
                 if first + value.len() as u64 > (first + CHUNK_BYTES).min(*length) {
                     let detail = format!("{} bytes lie at {first} of {length}", value.len());
-                    return Err(Violation::new("every chunk lies within its string", detail));
+                    return Violation::err("every chunk lies within its string", detail);
                 }
             }
             Some(Use::Gone) => {}

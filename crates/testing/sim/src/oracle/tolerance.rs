@@ -66,7 +66,7 @@ impl Tolerance {
             let detail = format!(
                 "shard {shard} was on {before:?} and is on {voters:?}; it is to have {full} replicas"
             );
-            return Err(Violation::new("the schedulers make no shard less safe", detail));
+            return Violation::err("the schedulers make no shard less safe", detail);
         }
         Ok(())
     }

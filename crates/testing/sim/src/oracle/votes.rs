@@ -29,7 +29,7 @@ impl Votes {
         if first != candidate {
             let detail =
                 format!("shard {shard} term {term}: replica {voter} voted for {first} and for {candidate}");
-            return Err(Violation::new("one vote per term", detail));
+            return Violation::err("one vote per term", detail);
         }
         let newest = self.newest.entry((shard, voter)).or_insert((term, candidate));
         *newest = (*newest).max((term, candidate));
@@ -58,7 +58,7 @@ impl Votes {
                     "shard {shard}: replica {voter} voted for {candidate} in term {given_in}; when it starts, it \
                      knows term {term} and a vote for {vote}"
                 );
-                Err(Violation::new("a vote is remembered", detail))
+                Violation::err("a vote is remembered", detail)
             }
             _ => Ok(()),
         }

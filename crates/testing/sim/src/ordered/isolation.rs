@@ -79,7 +79,7 @@ fn committed<'a>(
             }
             (has_receipt, ..) => {
                 let detail = format!("transaction {start_ts} has a receipt: {has_receipt}; {record:?}");
-                return Err(Violation::new("a transaction ends as its client is told", detail));
+                return Violation::err("a transaction ends as its client is told", detail);
             }
         }
     }
@@ -95,10 +95,7 @@ fn first_committer_wins(committed: &Committed<'_>) -> Result<(), Violation> {
                 .filter(|other| *other > record.snapshot_ts)
             {
                 let detail = format!("{key:?} was committed at {other}, in the course of {record:?}");
-                return Err(Violation::new(
-                    "concurrent transactions never both write a key",
-                    detail,
-                ));
+                return Violation::err("concurrent transactions never both write a key", detail);
             }
         }
     }
@@ -109,10 +106,10 @@ fn is_recent(record: &Record, committed: &Committed<'_>) -> Result<(), Violation
     let mut unseen = committed.range(record.snapshot_ts + 1..);
     match unseen.find(|(_, other)| matches!(other.told, Told::Committed { at_us } if at_us < record.begun_us))
     {
-        Some((_, other)) => Err(Violation::new(
+        Some((_, other)) => Violation::err(
             "a snapshot has all commits that were acknowledged before",
             format!("{record:?} misses {other:?}"),
-        )),
+        ),
         None => Ok(()),
     }
 }
@@ -138,10 +135,7 @@ fn sees_snapshot(snapshot_ts: u64, read: &Read, committed: &Committed<'_>) -> Re
     );
     if read.found != expected {
         let detail = format!("at {snapshot_ts}, {read:?} should have found {expected:?}");
-        return Err(Violation::new(
-            "a transaction reads its snapshot and its own writes",
-            detail,
-        ));
+        return Violation::err("a transaction reads its snapshot and its own writes", detail);
     }
     Ok(())
 }

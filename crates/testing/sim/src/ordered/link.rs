@@ -122,10 +122,8 @@ impl SimLink {
 
     /// Sleeps for up to `us_max`. Returns whether the safety phase is still running.
     pub(super) async fn think(&self, us_max: u64) -> bool {
-        self.wait(Action::Sleep {
-            us: 1 + self.below(us_max),
-        })
-        .await;
+        let us = 1 + self.below(us_max);
+        self.wait(Action::Sleep { us }).await;
         !self.shared().is_healing
     }
 
@@ -211,10 +209,8 @@ impl Link for SimLink {
     }
 
     async fn sleep(&self, time: Duration) {
-        self.wait(Action::Sleep {
-            us: time.as_micros() as u64,
-        })
-        .await;
+        let us = time.as_micros() as u64;
+        self.wait(Action::Sleep { us }).await;
     }
 
     fn now(&self) -> Moment {

@@ -187,10 +187,8 @@ impl Ordered {
         outcome: &ClientOutcome,
     ) -> Result<(), Violation> {
         let Some((_, program)) = self.pending.remove(&id) else {
-            return Err(Violation::new(
-                "every request is answered once",
-                format!("request {} is answered again", id.0),
-            ));
+            let detail = format!("request {} is answered again", id.0);
+            return Violation::err("every request is answered once", detail);
         };
         self.resume(cluster, program, outcome.clone())
     }

@@ -67,7 +67,7 @@ pub(super) async fn last(link: SimLink) -> Result<(), Violation> {
         Verdict::NotLinearizable(explanation) => explanation.to_string(),
         Verdict::Unknown(why) => why,
     };
-    Err(Violation::new("raw keys are linearizable", detail))
+    Violation::err("raw keys are linearizable", detail)
 }
 
 impl Call<'_> {
@@ -92,10 +92,8 @@ impl Call<'_> {
             }
         }
         if taken < pairs.len() {
-            return Err(Violation::new(
-                "a scan has the keys of its range, in order",
-                format!("{wanted:?} gave {pairs:?}"),
-            ));
+            let detail = format!("{wanted:?} gave {pairs:?}");
+            return Violation::err("a scan has the keys of its range, in order", detail);
         }
         Ok(true)
     }

@@ -328,10 +328,8 @@ impl<'a> RecordHandle<'a> {
     async fn read_held(self) -> Result<(), Violation> {
         while let Err(error) = self.read_all().await {
             if let Error::Refused(refusal) = error {
-                return Err(Violation::new(
-                    "a snapshot that is held can be read",
-                    format!("at {}: {refusal}", self.start_ts),
-                ));
+                let detail = format!("at {}: {refusal}", self.start_ts);
+                return Violation::err("a snapshot that is held can be read", detail);
             }
         }
         Ok(())
@@ -371,10 +369,7 @@ impl<'a> RecordHandle<'a> {
         };
         if self.start_ts >= kept_from || !is_too_old(error) {
             let detail = format!("transaction {}, at {now_ts}: {error}", self.start_ts);
-            return Err(Violation::new(
-                "a transaction is not refused within the retention",
-                detail,
-            ));
+            return Violation::err("a transaction is not refused within the retention", detail);
         }
         link.shared().counts.too_old += 1;
         Ok(())

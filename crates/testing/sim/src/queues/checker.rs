@@ -46,7 +46,7 @@ struct Replay<'a> {
 }
 
 fn wrong<T>(property: &'static str, job: &Job, what: &str) -> Result<T, Violation> {
-    Err(Violation::new(property, format!("{job:?} {what}")))
+    Violation::err(property, format!("{job:?} {what}"))
 }
 
 fn is_cut_off(part: &Part) -> bool {
@@ -102,7 +102,7 @@ pub(super) fn check(
                     .next()
                     .and_then(|token| by_message.get(&token));
                 if job.is_none() && !ran.changes.is_empty() {
-                    return Err(Violation::new(NOTHING, format!("{ran:?}")));
+                    return Violation::err(NOTHING, format!("{ran:?}"));
                 }
                 job.copied()
             }

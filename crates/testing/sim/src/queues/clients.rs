@@ -284,7 +284,7 @@ impl Clients {
             return Ok(());
         };
         let job = &mut self.jobs[at];
-        let wrong = |property| Err(Violation::new(property, format!("{job:?} is told {outcome:?}")));
+        let wrong = |property| Violation::err(property, format!("{job:?} is told {outcome:?}"));
         let mut is_session_over = false;
         match outcome {
             ClientOutcome::Done(answer) => job.answer = Some((cluster.sim.now_us, answer.clone())),

@@ -168,10 +168,8 @@ impl Messages {
         published: Published,
     ) -> Result<(), Violation> {
         let wrong = |property, what: &str| {
-            Err(Violation::new(
-                property,
-                format!("node {} delivers {published:?}, {what}", node + 1),
-            ))
+            let detail = format!("node {} delivers {published:?}, {what}", node + 1);
+            Violation::err(property, detail)
         };
         let process = self.processes.entry(node).or_default();
         let (at, order) = (
@@ -258,7 +256,7 @@ impl Messages {
                 if let Some(ahead) = sent_later.or(on_same_keys.filter(|(_, other)| own.order < other.order))
                 {
                     let detail = format!("at node {}, {:?} comes behind {ahead:?}", node + 1, (token, own));
-                    return Err(Violation::new(IN_ORDER, detail));
+                    return Violation::err(IN_ORDER, detail);
                 }
                 if last_sent.is_none_or(|(_, other)| other.sent_us < own.sent_us) {
                     last_sent = Some((token, own));
@@ -274,7 +272,7 @@ impl Messages {
             let found = committed.messages.get(at);
             if !found.is_some_and(|(applied_us, own)| applied_us <= delivered_us && own == messages) {
                 let detail = format!("{messages:?} of {at:?} at {delivered_us} us; the log has {found:?}");
-                return Err(Violation::new(COMMITTED, detail));
+                return Violation::err(COMMITTED, detail);
             }
         }
         if let Some((lease, at)) = self
@@ -283,7 +281,7 @@ impl Messages {
             .find(|(lease, _)| !committed.leases.contains(lease))
         {
             let detail = format!("lease {lease} expires by {at:?}, and was never made or was deleted");
-            return Err(Violation::new(COMMITTED, detail));
+            return Violation::err(COMMITTED, detail);
         }
         if let Some((at, (node, to, at_us))) = self
             .unsent
@@ -294,10 +292,7 @@ impl Messages {
                 "node {} leads at {at_us} us, and has not sent {at:?} to store {to}",
                 node + 1
             );
-            return Err(Violation::new(
-                "a leader sends every message that it keeps",
-                detail,
-            ));
+            return Violation::err("a leader sends every message that it keeps", detail);
         }
         self.check_order(&committed.publishers)?;
         Ok((self.delivered.len() as u64, self.expired.len() as u64))

@@ -186,13 +186,10 @@ impl SentCommands {
         outcome: &ClientOutcome,
     ) -> Result<(), Violation> {
         let ticket = Ticket((id.0 - FIRST) as usize);
-        let Some(sent) = self
-            .sent
-            .get_mut(ticket.0)
-            .filter(|sent| sent.node == node && !sent.is_answered)
-        else {
+        let sent = self.sent.get_mut(ticket.0);
+        let Some(sent) = sent.filter(|sent| sent.node == node && !sent.is_answered) else {
             let detail = format!("node {} answers request {} again", node + 1, id.0);
-            return Err(Violation::new("every request is answered once", detail));
+            return Violation::err("every request is answered once", detail);
         };
         sent.is_answered = true;
         self.tell(ticket, outcome.clone());

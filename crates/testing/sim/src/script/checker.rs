@@ -40,9 +40,7 @@ impl World {
         {
             Verdict::Linearizable => Ok(None),
             Verdict::Unknown(why) => Ok(Some(why)),
-            Verdict::NotLinearizable(explanation) => {
-                Err(Violation::new(LINEARIZABLE, explanation.to_string()))
-            }
+            Verdict::NotLinearizable(explanation) => Violation::err(LINEARIZABLE, explanation.to_string()),
         }
     }
 }

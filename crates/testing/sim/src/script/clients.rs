@@ -249,7 +249,7 @@ impl Callers {
         let pending = self.pending.remove(&id);
         let Some(pending) = pending.filter(|pending| pending.node == node) else {
             let detail = format!("node {} answers request {} again", node + 1, id.0);
-            return Err(Violation::new("every request is answered once", detail));
+            return Violation::err("every request is answered once", detail);
         };
         let net = &sim.plan.client_net;
         let client = self.history[pending.call.0].client.0;

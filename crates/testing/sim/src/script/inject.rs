@@ -53,7 +53,7 @@ impl World {
                     to + 1,
                     self.cluster.standing()
                 );
-                return Err(Violation::new("leadership goes where it is sent", detail));
+                return Violation::err("leadership goes where it is sent", detail);
             }
             self.ask_transfer(shard, to);
             self.run_for(tick_us)?;

@@ -39,7 +39,7 @@ impl World {
         while !is_so(self) {
             if self.now_us() >= began_us + within_us {
                 let detail = format!("not within {within_us} us; {}", self.cluster.standing());
-                return Err(Violation::new(what, detail));
+                return Violation::err(what, detail);
             }
             self.run_for(LOOK_US)?;
         }
@@ -245,10 +245,7 @@ impl World {
     /// A node's metric counters. `None` while the node is down.
     #[must_use]
     pub fn counters(&self, node: usize) -> Option<&Counters> {
-        self.cluster.nodes[node]
-            .process
-            .as_ref()
-            .map(|process| &process.counters)
+        Some(&self.cluster.nodes[node].process.as_ref()?.counters)
     }
 
     /// Whether a node is up, and may use a feature.

@@ -79,7 +79,7 @@ impl Client {
             Some("UNKNOWN") => Ok(Outcome::Unknown),
             Some("NOTAPPLIED" | "CLUSTERDOWN") => Ok(Outcome::NotApplied),
             _ if error.starts_with(FROM_FUTURE) => Ok(Outcome::NotApplied),
-            _ => Err(Violation::new(STATED_REASON, error.clone())),
+            _ => Violation::err(STATED_REASON, error.clone()),
         }
     }
 
@@ -88,10 +88,8 @@ impl Client {
             let mut shared = self.harness.shared();
             match command {
                 Command::Multi(_) if shared.records[number].watched.is_empty() => {
-                    return Err(Violation::new(
-                        STATED_REASON,
-                        format!("{command:?} watches nothing, and gets the null reply"),
-                    ));
+                    let detail = format!("{command:?} watches nothing, and gets the null reply");
+                    return Violation::err(STATED_REASON, detail);
                 }
                 // A shard also aborts when it cannot tell whether a watched key changed.
                 Command::Multi(_) => {
@@ -138,10 +136,7 @@ impl Client {
                 && order != PipelineOrder::Slot
             {
                 let detail = format!("{command:?} on {set:?} has run behind {lost:?}");
-                return Err(Violation::new(
-                    "no work is announced after a write that has failed",
-                    detail,
-                ));
+                return Violation::err("no work is announced after a write that has failed", detail);
             }
             self.end(number, command, outcome)?;
         }
@@ -253,7 +248,7 @@ impl Client {
                 && again != *first
             {
                 let detail = format!("{command:?} on {set:?} has got {first:?}, and then {again:?}");
-                return Err(Violation::new("a repeat gets the first reply", detail));
+                return Violation::err("a repeat gets the first reply", detail);
             }
             self.session = Some((id, seq));
         }
@@ -264,10 +259,7 @@ impl Client {
         self.harness.shared().counts.statuses += 1;
         let says = |word| status.iter().step_by(2).any(|state| text(state) == word);
         match (says("ran"), says("never")) {
-            (true, true) => Err(Violation::new(
-                SERIALIZABLE,
-                format!("a part of a write has run: {status:?}"),
-            )),
+            (true, true) => Violation::err(SERIALIZABLE, format!("a part of a write has run: {status:?}")),
             (true, false) => Ok(Outcome::Done(
                 self.harness.now_us(),
                 (status.len() == 2).then(|| text(&status[1])),

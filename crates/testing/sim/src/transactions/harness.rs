@@ -115,10 +115,8 @@ impl Harness {
 
     /// Sleeps for up to `us_max`. Returns whether the safety phase is still running.
     pub(super) async fn think(&self, us_max: u64) -> bool {
-        self.wait(Action::Sleep {
-            us: 1 + self.below(us_max),
-        })
-        .await;
+        let us = 1 + self.below(us_max);
+        self.wait(Action::Sleep { us }).await;
         !self.shared().is_healing
     }
 

@@ -55,7 +55,7 @@ pub(super) async fn lock_holder(harness: Harness) -> Result<(), Violation> {
                     "{} for {life_ms} ms until {deadline_ms} {what} at {now:?}",
                     keys[0]
                 );
-                return Err(Violation::new(BY_ITS_LEADER, detail));
+                return Violation::err(BY_ITS_LEADER, detail);
             }
             harness.shared().counts.locks_expired += u64::from(is_gone);
             if is_gone || !harness.think(80_000).await {

@@ -87,7 +87,7 @@ pub(super) fn check(records: &[Record], set: KeySet) -> Result<bool, Violation> 
         farthest: (0, Redis::default()),
     };
     match search.search_from(&Redis::default()) {
-        Some(false) => Err(Violation::new(SERIALIZABLE, search.explain())),
+        Some(false) => Violation::err(SERIALIZABLE, search.explain()),
         found => Ok(found.is_some()),
     }
 }

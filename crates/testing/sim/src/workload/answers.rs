@@ -29,7 +29,7 @@ impl Workload {
                 node + 1,
                 id.0
             );
-            return Err(Violation::new("every request is answered once", detail));
+            return Violation::err("every request is answered once", detail);
         };
         match pending.sender {
             Sender::Plain { operation, stream } => {
@@ -164,10 +164,7 @@ impl Workload {
                 Ok(())
             }
             (_, Kind::Other | Kind::OtherRead, _) => Ok(()),
-            (_, _, answer) => Err(Violation::new(
-                LINEARIZABLE,
-                format!("such an answer cannot be: {answer:?}"),
-            )),
+            (_, _, answer) => Violation::err(LINEARIZABLE, format!("such an answer cannot be: {answer:?}")),
         }
     }
 
@@ -245,13 +242,13 @@ impl Workload {
             })?;
         }
         if self.under_way() > 0 {
-            return Err(Violation::new(OUTCOME, "requests are left".into()));
+            return Violation::err(OUTCOME, "requests are left".into());
         }
         let groups = self.recorder.check_groups()?;
         match self.recorder.verdict() {
             Verdict::Linearizable => self.outcomes.unjudged += groups.unjudged.min(1),
             Verdict::NotLinearizable(explanation) => {
-                return Err(Violation::new(LINEARIZABLE, explanation.to_string()));
+                return Violation::err(LINEARIZABLE, explanation.to_string());
             }
             Verdict::Unknown(_) => self.outcomes.unjudged += 1,
         }

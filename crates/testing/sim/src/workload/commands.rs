@@ -311,7 +311,7 @@ impl Workload {
                 "{:?} under {once:?}, which no other write has: {refusal}",
                 wanted.body
             );
-            return Err(Violation::new(SESSION, detail));
+            return Violation::err(SESSION, detail);
         }
         match (outcome, once) {
             (ClientOutcome::Unknown(_), Some(once)) if state.rng.one_in(2) => {

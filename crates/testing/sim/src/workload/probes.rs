@@ -93,7 +93,7 @@ impl Probe {
             "session {:032x} seq {}, {:?}: {:?} ends with {outcome:?}",
             self.session.client, self.session.seq, self.expected, self.body
         );
-        Err(Violation::new(SESSION, detail))
+        Violation::err(SESSION, detail)
     }
 }
 
