@@ -40,7 +40,7 @@ impl Command {
         Self::new(Effect::Read, name)
     }
 
-    /// A command that writes keys. It is sent under a session, so it runs once.
+    /// A command that writes keys. It is sent under a session (the identity for exactly-once writes), so it runs once.
     #[must_use]
     pub fn write(name: impl AsRef<[u8]>) -> Self {
         Self::new(Effect::Once, name)

@@ -73,7 +73,7 @@ pub enum Status {
     Ran(Reply),
     /// The write has not run and never will.
     NeverRuns,
-    /// The shard has forgotten the session, and cannot tell.
+    /// The shard has forgotten the session (the identity for exactly-once writes), and cannot tell.
     Forgotten,
 }
 

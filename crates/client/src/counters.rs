@@ -13,7 +13,7 @@ pub struct Counters {
     pub attempts: u64,
     /// `MOVED` redirections received because the client's map of shards was out of date.
     pub hints: u64,
-    /// Attempts at the client's own requests, for the map and for sessions.
+    /// Attempts at the client's own requests, for the map and for exactly-once write sessions.
     pub own_attempts: u64,
     /// Sessions that were opened.
     pub sessions_opened: u64,

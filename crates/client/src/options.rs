@@ -73,8 +73,8 @@ impl Options {
         self
     }
 
-    /// The time after which a session is replaced by a new one. 1 h if not set. It must be much less than the time
-    /// after which nodes forget sessions, which is 24 hours unless configured otherwise.
+    /// The time after which an exactly-once write session is replaced by a new one. 1 h if not set. It must be much
+    /// less than the time after which nodes forget sessions, which is 24 hours unless configured otherwise.
     #[must_use]
     pub fn reopen(mut self, reopen: Duration) -> Self {
         self.reopen = reopen;

@@ -37,7 +37,7 @@ impl Script {
         }
     }
 
-    /// A script that may only read, as with `EVAL_RO`. It needs no session.
+    /// A script that may only read, as with `EVAL_RO`. It needs no session (the identity for exactly-once writes).
     pub fn read_only(text: impl AsRef<[u8]>) -> Self {
         Self {
             only_reads: true,

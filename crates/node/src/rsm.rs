@@ -1,8 +1,8 @@
 //! A replicated state machine on top of the log.
 //!
 //! [`StateMachine`] is the application. [`Replica`] holds it on one member: it applies the commands that are delivered,
-//! finds out how those that were started here ended (O1), and makes a snapshot when one is due. It has no thread and no
-//! clock, so it also runs on virtual time. [`crate::Replicated`] runs it in a real process.
+//! finds out how those that were proposed on this member ended (O1), and makes a snapshot when one is due. It has no
+//! thread and no clock, so it also runs on virtual time. [`crate::Replicated`] runs it in a real process.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +45,9 @@ pub type Decided<S, W> = (W, Result<<S as StateMachine>::Output, NotDone>);
 #[derive(Debug)]
 pub struct Replica<S: StateMachine, W> {
     state: S,
+    /// The position of the last applied command. It counts commands only, so it is not a Raft log index.
     applied: CommandIndex,
+    /// The term of the newest delivered item.
     term: Term,
     waiting: BTreeMap<(CommandIndex, Term), W>,
     /// Bytes of commands since the newest snapshot.
@@ -84,7 +86,8 @@ impl<S: StateMachine, W> Replica<S, W> {
         self.waiting.insert((started.index, started.term), waiter);
     }
 
-    /// Applies an item of the stream. Returns the waiters whose outcome is now known.
+    /// Applies the next item that the log has delivered (see [`crate::AppliedStream`]). Returns the waiters whose
+    /// outcome is now known.
     pub fn take(&mut self, item: Applied) -> Vec<Decided<S, W>> {
         let mut done = Vec::new();
         let term = match item {
@@ -113,7 +116,8 @@ impl<S: StateMachine, W> Replica<S, W> {
             Applied::NewTerm { term, .. } => term,
             Applied::Removed => return self.give_up(),
         };
-        // Commands of earlier terms that were not delivered before this can never be committed.
+        // Terms never decrease along the log. So once any item of a new term is delivered, the commands of earlier
+        // terms that are still waiting can never be committed.
         if term <= self.term {
             return done;
         }

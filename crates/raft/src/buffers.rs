@@ -1,4 +1,5 @@
-//! A pool of vectors that Raft groups and their driver reuse, to avoid an allocation for each `Ready`.
+//! A pool of vectors that Raft groups and their driver (the application that does the I/O) reuse, to avoid an
+//! allocation for each `Ready`.
 
 use alloc::vec::Vec;
 use core::mem;

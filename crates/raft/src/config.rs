@@ -67,9 +67,9 @@ pub struct Config {
     pub check_quorum: bool,
     /// How a leader confirms its leadership for [`crate::RawNode::read_index`].
     pub read_only: ReadOnlyOption,
-    /// Lets the driver take the next [`crate::Ready`] while earlier ones are still being written or applied. It reports
-    /// completions with [`crate::RawNode::append_done`] and [`crate::RawNode::apply_done`] instead of
-    /// [`crate::RawNode::advance`].
+    /// Lets the driver (the application that does the I/O) take the next [`crate::Ready`] while earlier ones are still
+    /// being written or applied. It reports completions with [`crate::RawNode::append_done`] and
+    /// [`crate::RawNode::apply_done`] instead of [`crate::RawNode::advance`].
     pub async_storage_writes: bool,
     /// Batches appends until the [`crate::Ready`] is taken, so that each follower normally gets one message per Ready.
     /// A new commit index then causes no message of its own: it is sent with the next append or heartbeat.

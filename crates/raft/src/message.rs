@@ -33,6 +33,7 @@ impl Payload {
     pub fn len(&self) -> usize {
         match self {
             Payload::Normal(data) => data.len(),
+            // An estimate: 16 bytes for the replica id and the kind of each single change.
             Payload::ConfChange(change) => change.changes.len() * 16 + change.context.len(),
         }
     }
@@ -294,7 +295,7 @@ impl MessageBody {
             MessageBody::Propose { .. }
             | MessageBody::ReadIndex { .. }
             | MessageBody::TransferLeader { .. } => true,
-            // A member that never voted refuses in its own term.
+            // A refusal carries the refusing member's own term, which is zero if it has never seen an election.
             MessageBody::PreVoteResponse { reject } => *reject,
             MessageBody::Append { .. }
             | MessageBody::AppendResponse { .. }
@@ -335,7 +336,7 @@ impl MessageBody {
 
 impl ConfState {
     /// Checks that membership changes could have produced this configuration. The empty configuration is valid: it
-    /// belongs to a member that has not joined yet, or whose group has ended.
+    /// belongs to a member that has not joined yet, or whose Raft group has no members left.
     ///
     /// # Errors
     ///

@@ -19,9 +19,9 @@ use crate::{
 
 /// One member of a Raft group.
 ///
-/// The driver passes it messages ([`RawNode::step`]), ticks ([`RawNode::tick`]) and proposals ([`RawNode::propose`]).
-/// While [`RawNode::has_ready`] is true, it takes a [`Ready`], carries out its work, and reports that with
-/// [`RawNode::advance`]. The [guide](crate::guide) has a complete example.
+/// The driver (the application that does the I/O) passes it messages ([`RawNode::step`]), ticks ([`RawNode::tick`]) and
+/// proposals ([`RawNode::propose`]). While [`RawNode::has_ready`] is true, it takes a [`Ready`], carries out its work,
+/// and reports that with [`RawNode::advance`]. The [guide](crate::guide) has a complete example.
 pub struct RawNode<S: Storage> {
     pub(crate) raft: Raft<S>,
     seen_soft_state: SoftState,

@@ -1,4 +1,4 @@
-//! [`Ready`], the batch of work that a member hands to its driver.
+//! [`Ready`], the batch of work that a member hands to its driver (the application that does the I/O).
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -4,8 +4,9 @@ use alloc::vec::Vec;
 
 use crate::{ConfState, Entry, HardState, Index, Snapshot, StorageError, Term};
 
-/// Read access to the durable part of the log. Raft never writes through this trait: the driver stores each
-/// [`crate::AppendWork`] itself. Index ranges are inclusive, except for arguments named `end`.
+/// Read access to the durable part of the log. Raft never writes through this trait: the driver (the application that
+/// does the I/O) stores each [`crate::AppendWork`] itself. Index ranges are inclusive, except for arguments named
+/// `end`.
 ///
 /// Every implementation should pass [`crate::storage_suite::check`]. All errors are fatal to the member, except
 /// [`StorageError::SnapshotTemporarilyUnavailable`], and [`StorageError::Compacted`] for an index that a lagging

@@ -22,8 +22,8 @@ use crate::{
     Storage, StorageError, Term,
 };
 
-/// The write operations that the suite needs. They correspond to what a driver does with a [`crate::Ready`], and may
-/// panic if the implementation fails.
+/// The write operations that the suite needs. They correspond to what a driver (the application that does the I/O) does
+/// with a [`crate::Ready`], and may panic if the implementation fails.
 pub trait TestStorage: Storage + Sized {
     /// Appends entries, first truncating the log if they overlap it. The suite leaves no gap, and passes no compacted
     /// index.

@@ -1,8 +1,8 @@
 //! The retry logic of one command: where to send it next, and when to give up.
 //!
 //! A command is repeated until it has an answer or its deadline passes. Reads can always be repeated, and so can writes
-//! under a session, because they run at most once. Other writes are repeated only if the earlier attempt certainly did
-//! not run.
+//! under a session (the identity for exactly-once writes), because they run at most once. Other writes are repeated
+//! only if the earlier attempt certainly did not run.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -24,8 +24,8 @@ pub enum Error {
     Unknown {
         /// Why the outcome is unknown.
         reason: Reason,
-        /// To be used with `Client::status`. `None` for a command that was sent without a session, for one that
-        /// blocks, and for ordered keys.
+        /// To be used with `Client::status`. `None` for a command that was sent without a session (the identity for
+        /// exactly-once writes), for one that blocks, and for ordered keys.
         write: Option<WriteId>,
     },
     /// The read got no answer within its deadline.

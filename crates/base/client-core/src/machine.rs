@@ -1,4 +1,5 @@
-//! The client as a deterministic state machine. Its driver asks what to do next, does it, and reports the result.
+//! The client as a deterministic state machine. Its driver (the code that does the I/O) asks what to do next, does it,
+//! and reports the result.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::routes::{Route, Routes};
 use crate::sessions::Sessions;
 use crate::usage::FOREVER;
 
-/// The settings for retries and sessions.
+/// The settings for retries and exactly-once write sessions.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The longest time to wait for one attempt, if the command can be repeated.
@@ -275,7 +276,7 @@ impl Machine {
     }
 }
 
-/// The reply to `ONCE OPEN`.
+/// The reply to `ONCE OPEN`, which opens a session.
 fn session_in(reply: &Reply) -> Option<SessionId> {
     match reply {
         Reply::Bulk(text) => std::str::from_utf8(text).ok()?.parse().ok(),

@@ -23,8 +23,8 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// Analyzes a command, which may be prefixed with `ONCE`. A malformed command counts as not blocking, since the
-    /// node refuses it.
+    /// Analyzes a command, which may be prefixed with `ONCE` (which makes a write exactly-once). A malformed command
+    /// counts as not blocking, since the node refuses it.
     #[must_use]
     pub fn of(words: &[impl AsRef<[u8]>]) -> Self {
         let word = |at: usize| words.get(at).map_or(&[][..], AsRef::as_ref);

@@ -24,7 +24,7 @@ pub(crate) enum Verdict {
     NeverRuns,
     /// The command may have run, or may still run.
     Unknown(Reason),
-    /// The shard does not know the session. This attempt did not run.
+    /// The shard does not know the session (the identity for exactly-once writes). This attempt did not run.
     Forgotten,
     /// The session was opened later than the shard's time. This attempt did not run.
     SessionFromFuture,

@@ -1,4 +1,4 @@
-//! The sequence numbers of one session's writes.
+//! The sequence numbers of the writes of one exactly-once session.
 
 use std::collections::VecDeque;
 

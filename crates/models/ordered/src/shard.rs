@@ -1,5 +1,5 @@
-//! The key range of a shard. Its space may also hold rows of neighbouring shards, because a split copies no data, so
-//! every access is clipped to this range.
+//! The key range of a shard. Its space (row prefix) may also hold rows of neighbouring shards, because a split copies
+//! no data, so every access is clipped to this range.
 
 use bytes::Bytes;
 use quorate_model_common::Space;

@@ -18,9 +18,9 @@ use crate::{commands, ops};
 /// back (T2).
 ///
 /// The caller handles the operations that concern more than keys: [`Op::Flush`] switches the shard to an
-/// empty space, [`Op::Load`] depends on the shard's slots, and [`Op::ExpireSessions`],
-/// [`Op::ForgetSessions`], [`Op::Control`] and [`Op::Split`] change the session table, the controller or two
-/// shards. Here they do nothing and answer Ok.
+/// empty space (row prefix), [`Op::Load`] depends on the shard's slots, and [`Op::ExpireSessions`],
+/// [`Op::ForgetSessions`], [`Op::Control`] and [`Op::Split`] change the session table (which deduplicates retried
+/// writes), the controller or two shards. Here they do nothing and answer Ok.
 ///
 /// # Errors
 ///

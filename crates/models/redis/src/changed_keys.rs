@@ -8,7 +8,7 @@ use crate::txn::Txn;
 use crate::waits::{Changed, changed};
 
 /// The distinct keys whose rows are among `rows`; `None` if a database was flushed or swapped. `txn` must
-/// already contain the changes. `space` is the shard's session space.
+/// already contain the changes. `space` is the shard's session space (the row prefix that a flush keeps).
 ///
 /// # Errors
 ///

@@ -58,7 +58,7 @@ fn is_common(command: &[Bytes]) -> bool {
             .is_some_and(|call| matches!(call.mode, ScriptMode::Load | ScriptMode::Keep))
 }
 
-/// Whether a database has no keys in the shard whose session space is `space`.
+/// Whether a database has no keys in the shard whose session space (the row prefix that a flush keeps) is `space`.
 ///
 /// # Errors
 ///

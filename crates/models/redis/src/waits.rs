@@ -25,7 +25,7 @@ pub enum Changed {
 /// Interprets a change of this engine row; `None` if the row is neither a key nor the table of databases.
 #[must_use]
 pub fn changed(row: &Bytes) -> Option<Changed> {
-    // The offset of the user key does not depend on the space.
+    // The offset of the user key does not depend on the space (a shard's row prefix).
     let location = match *row.first()? {
         layout::DATA => Location::Sharded(Space(0)),
         unsharded::KEY => Location::Unsharded(Space(0), 0),

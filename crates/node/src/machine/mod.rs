@@ -1,9 +1,9 @@
 //! A member as a deterministic machine. Inputs and the time go in, effects come out; it has no clock, socket, file or
 //! thread.
 //!
-//! A driver calls the inputs ([`Machine::start`], [`Machine::message`], [`Machine::tick`], …), then
-//! [`Machine::advance`], and carries out what [`Machine::take_effects`] returns: writes in order, everything else at
-//! once. `driver` does that with threads, sockets and files, [`crate::sim`] on virtual time.
+//! A driver (the event loop, or the simulator) calls the inputs ([`Machine::start`], [`Machine::message`],
+//! [`Machine::tick`], …), then [`Machine::advance`], and carries out what [`Machine::take_effects`] returns: writes in
+//! order, everything else at once. `driver` does that with threads, sockets and files, [`crate::sim`] on virtual time.
 //!
 //! [`Member`] enforces Raft's rules: what may be sent before a write is durable, and which reads a heartbeat round
 //! confirms. This module adds command indexes, members' addresses, and snapshots.
@@ -371,7 +371,7 @@ impl Machine {
         });
     }
 
-    /// Asserts what must hold between turns.
+    /// Asserts what must hold between iterations of the event loop.
     fn validate(&self) {
         let (member, log) = (&self.member, self.member.log());
         let (base, snapshot) = (log.base().0, log.snapshot_meta().index);

@@ -445,7 +445,8 @@ impl Cluster {
         self.events.push(Reverse((due_us, self.sequence, event)));
     }
 
-    /// Schedules the end of the member's turn for the current virtual time, after the other events of that time.
+    /// Schedules the end of the member's turn (one iteration of its event loop) for the current virtual time, after the
+    /// other events of that time.
     fn turn_later(&mut self, id: NodeId) {
         let Some(member) = self.members.get_mut(&id) else {
             return;

@@ -105,7 +105,7 @@ impl<R> Reads<R> {
         !(self.new.is_empty() && self.rounds.is_empty())
     }
 
-    /// Takes the reads that are late, except for those that came in this turn.
+    /// Takes the reads that are late, except for those that came in this iteration of the event loop.
     pub fn take_late(&mut self, is_late: impl Fn(&R) -> bool) -> Vec<R> {
         let mut late = Vec::new();
         self.rounds.retain(|_, reads| {

@@ -40,7 +40,8 @@ wire! {
             /// How to ask for the next part; `None` after the last.
             rest: Option<Rest>,
         } = 9,
-        /// Stored in a session table in place of an answer: the write was settled before it ran, so it never will run.
+        /// Stored in a session table (which deduplicates retried writes) in place of an answer: the write was settled
+        /// before it ran, so it never will run.
         NeverRuns = 7,
         /// The result of a request on ordered keys.
         Ordered(Box<OrderedAnswer>) = 48,

@@ -1,4 +1,4 @@
-//! The payload of a Raft log entry: version, flags, time, optional session, and operation.
+//! The payload of a Raft log entry: version, flags, time, optional session (for exactly-once writes), and operation.
 //!
 //! The proposing leader encodes it once. The same bytes go to the log and to the followers, and are decoded when the
 //! entry is applied.

@@ -22,7 +22,8 @@ wire! {
     /// The work of a cross-shard transaction. It takes effect atomically in all shards.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum Work {
-        /// Runs commands on keys of any slots. Answers like [`Op::Run`], and counts as the same write for a session.
+        /// Runs commands on keys of any slots. Answers like [`Op::Run`], and counts as the same write for a session
+        /// (the identity for exactly-once writes).
         Run {
             /// The database that is selected at the start.
             database: u8,

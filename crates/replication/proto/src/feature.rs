@@ -31,7 +31,7 @@ pub enum Feature {
     /// Every leader validates `EXEC` against the changes since `WATCH`, and every node accepts the marks of
     /// `WATCHMARK`.
     Watches,
-    /// A session belongs to the user who opened it.
+    /// An exactly-once write session belongs to the user who opened it.
     SessionOwners,
     /// The ordered key spaces, `raw` and `txn`.
     OrderedKeys,
@@ -41,7 +41,8 @@ pub enum Feature {
     NamedGroups,
     /// Fields of hashes have deadlines.
     FieldDeadlines,
-    /// Some commands have corrected behaviour. Entries say which behaviour applies.
+    /// Some commands have corrected behaviour (a bug fix that changes what an entry does). Entries say which behaviour
+    /// applies.
     Corrections,
     /// Users can be restored from a backup, and keep the salt of the cluster that they come from.
     RestoredUsers,

@@ -64,7 +64,8 @@ wire! {
         pub rows: Vec<Bytes>,
         /// Ranges to read.
         pub ranges: Vec<RowRange>,
-        /// Writes to look up in the session table, each with the slot that its answer belongs to.
+        /// Writes to look up in the session table (which deduplicates retried writes), each with the slot that its
+        /// answer belongs to.
         pub sessions: Vec<(u16, SessionWrite)>,
         /// Watched keys to validate.
         pub watched: Vec<WatchedKey>,

@@ -122,8 +122,8 @@ wire! {
         pub leader: Option<StoreId>,
         /// The term of that leader.
         pub term: Term,
-        /// A time in milliseconds at which a session may be opened: the shard's time (T1), but later than the
-        /// sessions that it has forgotten (S3).
+        /// A time in milliseconds at which an exactly-once write session may be opened: the shard's time (T1), but
+        /// later than the sessions that it has forgotten (S3).
         pub session_ms: u64 as Fixed,
     }
 }

@@ -165,7 +165,7 @@ wire! {
         Superseded = 5,
         /// Not proposed: a disk that it needs is nearly full (H1). Not applied.
         DiskFull = 7,
-        /// Refused by the shard's session table (S). Not applied.
+        /// Refused by the shard's session table, which deduplicates retried writes (S). Not applied.
         Session(SessionRefusal) = 8,
         /// May or may not be applied, now or later.
         Unknown(UnknownReason) = 6,

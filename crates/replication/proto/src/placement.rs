@@ -9,7 +9,7 @@ use quorate_storage::{ShardId, StoreId};
 
 use crate::codec::{ids, wire};
 
-/// The number of a group, a set of stores that shards are placed on. Operators choose it, from 1.
+/// The number of a group: a set of stores that shards are placed on, not a Raft group. Operators choose it, from 1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct GroupId(pub u64);
 
@@ -56,7 +56,7 @@ wire! {
             parent: ShardId,
             /// The new one.
             child: ShardId,
-            /// Where the new one begins.
+            /// The split key: the first slot or key of the new shard.
             border: Address,
         } = 5,
     }
@@ -78,7 +78,8 @@ wire! {
         pub num: u64,
         /// The groups. No store is in two of them.
         pub groups: Groups,
-        /// All data shards; their spans cover every slot once, and every key of the key spaces that exist.
+        /// All data shards; their spans cover every Redis hash slot once, and every key of those ordered key spaces
+        /// (TiKV's `raw` and `txn`) that were created.
         pub shards: BTreeMap<ShardId, Place>,
     }
 
@@ -120,7 +121,8 @@ wire! {
         pub bytes: Option<u64>,
     }
 
-    /// A shard that is not where the config wants it, or whose membership is changing.
+    /// One line in the report of moves in progress: a shard that is not where the config wants it, or whose membership
+    /// is changing.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct MoveRow {
         /// The shard.

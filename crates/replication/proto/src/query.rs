@@ -98,7 +98,7 @@ wire! {
         Leave {
             /// The slot by which the wait was routed.
             slot: u16,
-            /// The seed of the wait's command, which identifies the client.
+            /// The random seed of the blocked command, which also serves to identify the waiting client.
             seed: u64 as Fixed,
         } = 14,
         /// WAIT: waits until `wanted` other replicas have everything that is committed now, or as long as a
@@ -147,7 +147,8 @@ wire! {
         pub run: Run,
         /// When it began to wait, by its node's wall clock.
         pub since_ms: u64 as Fixed,
-        /// The identity under which it will send the command, if that came with ONCE. It may have an answer already.
+        /// The identity under which it will send the command, if that came with the exactly-once prefix `ONCE`. It may
+        /// have an answer already.
         pub session: Option<Session>,
     }
 

@@ -17,7 +17,7 @@ wire! {
     pub struct Edition {
         /// The number of changes to the users. At 0 the cluster has no users, and needs no login.
         pub change: u64,
-        /// How often a store has joined or was removed since the last change.
+        /// How many times a store has joined or was removed since the last change.
         pub roster: u64,
     }
 

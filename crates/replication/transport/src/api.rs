@@ -134,7 +134,8 @@ pub enum PeerEvent<M = PeerMessage> {
         version: u16,
         /// The text that the peer has set with [`tell_settings`](crate::Peers::tell_settings).
         settings: String,
-        /// The relay, if the connection is a [circuit](crate::Circuits). A circuit has no worker links.
+        /// The relay, if the connection is a [circuit](crate::Circuits). A circuit has no worker links (per-worker
+        /// connections).
         relay: Option<StoreId>,
     },
     /// The Raft channel to a store broke. Messages in flight may or may not have arrived. Follows an [`PeerEvent::Up`]

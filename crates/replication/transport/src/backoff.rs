@@ -10,7 +10,7 @@ const DELAY_US_MAX: u64 = 1_000_000;
 /// that connects but whose frames are rejected is not redialed constantly.
 pub(crate) const GOOD_US: u64 = 1_000_000;
 
-/// The backoff state for one store and channel.
+/// The backoff state for one store and channel (Raft or bulk connection).
 #[derive(Default)]
 pub(crate) struct Backoff {
     failures: u32,

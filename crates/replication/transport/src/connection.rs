@@ -1,4 +1,7 @@
 //! One peer connection: its socket, buffers, handshake phase and keepalive timers.
+//!
+//! Two stores have one connection per *channel*: one for Raft messages and one for snapshots. The Raft channel may have
+//! *worker links*: extra connections, one for each further worker thread.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
@@ -47,7 +50,8 @@ pub(crate) enum Phase {
     AwaitHello,
     /// This side has answered the dialer's hello, and waits for its accept.
     AwaitAccept(Box<Hello>),
-    /// The dialer has the other side's hello and versions. It accepts once all worker links are ready.
+    /// The dialer has the other side's hello, and its oldest and newest protocol version. It accepts once all worker
+    /// links are ready.
     AwaitWorkerLinks(Box<Hello>, (u16, u16)),
     /// A worker link on which both sides have sent their hello. It is not read until its channel is up.
     Parked,
@@ -62,8 +66,9 @@ pub(crate) enum Phase {
         /// The newest protocol version that both sides speak.
         version: u16,
     },
-    /// This side has sent its last message (a refusal, or the answer to an inquiry), and reads until the other side
-    /// closes. Closing with unread input would reset the connection, and the other side might lose that message.
+    /// This side has sent its last message (a refusal, or the answer to a new store that asks whether its id is known),
+    /// and reads until the other side closes. Closing with unread input would reset the connection, and the other side
+    /// might lose that message.
     Ended,
 }
 
@@ -206,7 +211,8 @@ impl Connection {
         self.stream.is_encrypted()
     }
 
-    /// Asks for another readiness event, because not everything was read or written.
+    /// Re-arms the socket. Events are edge-triggered, so a caller that stops reading or writing before the socket would
+    /// block gets no further event without this.
     pub(crate) fn report_again(&mut self, registry: &Registry) -> io::Result<()> {
         registry.reregister(
             self.stream.socket(),
@@ -226,6 +232,8 @@ impl Connection {
         frame_bytes_max: usize,
         message: &impl PeerCodec,
     ) -> Result<(), MessageTooLong> {
+        // If long messages travel in pieces, others can overtake them, so the outbox needs to know which ones must not
+        // (`order`). `encode_in_parts` returns a long trailing value instead of copying it.
         let order = self.takes_pieces().then(|| message.order());
         self.outbox.push_message(frame_bytes_max, order, |out| {
             if order.is_some() {

@@ -35,7 +35,7 @@ struct Times {
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Ended {
     pub(crate) problem: Problem,
-    /// How often it occurred, the first time included.
+    /// How many times it occurred, the first time included.
     pub(crate) times: u64,
     /// Between the first time and the last.
     pub(crate) seconds: u64,

@@ -37,7 +37,7 @@ pub(super) async fn clear(link: &impl Link, locks: Vec<Reply>, retries: &mut Ret
     let mut are_gone = true;
     for (holder, keys) in holders {
         are_gone &= match resolve(link, holder, keys, now_ts).await {
-            // A user without rights to the primary key can still wait for the holder.
+            // A user without permission for the primary key can still wait for the holder.
             Err(error) if has_code(&error, "NOPERM") => false,
             result => result?,
         };

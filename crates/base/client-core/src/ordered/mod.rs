@@ -39,7 +39,7 @@ pub trait Link: Clone {
     fn patience(&self) -> Duration;
 }
 
-/// Retries with backoff, until the link's patience is used up.
+/// Retries with backoff, until the timeout (`patience`) has passed.
 struct Retries {
     since: Moment,
     failures: u32,

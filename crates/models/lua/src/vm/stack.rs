@@ -33,7 +33,7 @@ pub(crate) enum Kind {
 /// An entry of Lua's registry, which scripts cannot reach.
 #[derive(Clone, Copy)]
 pub(crate) enum Slot {
-    /// The table behind `_G`.
+    /// The table that backs `_G`.
     Globals = 1,
     /// Maps each read-only proxy to the table that has its contents.
     Contents,

@@ -20,7 +20,8 @@ pub fn safe_point(view: &dyn View, shard: Shard<'_>) -> Result<u64, EngineError>
     row.map_or(Ok(0), u64::decode)
 }
 
-/// Copies the parent's safe point to the child of a split, which begins at `border` in the same space.
+/// Copies the parent's safe point to the child of a split, which begins at the split key `border` in the same space
+/// (row prefix).
 ///
 /// # Errors
 ///

@@ -1,5 +1,5 @@
-//! Backup and restore of keys, as [`Record`](quorate_proto::Record)s that do not depend on shards, spaces or
-//! generations.
+//! Backup and restore of keys, as [`Record`](quorate_proto::Record)s that do not depend on shards, spaces (row
+//! prefixes) or generations (the numbers under which large values are stored).
 //!
 //! A backup reads records from a view ([`page`]), and a restore writes them into any other shard ([`load`]).
 //! Both work a page at a time, which bounds the work of each step.

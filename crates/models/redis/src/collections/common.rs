@@ -11,7 +11,8 @@ pub(super) const SMALL_ELEMENTS_MAX: usize = 128;
 /// The most bytes in a small collection.
 pub(super) const SMALL_BYTES_MAX: usize = 4096;
 
-/// The most bytes that one command copies to rebuild a collection under a new generation.
+/// The most bytes that one command copies to rebuild a collection under a new generation (the number in the keys of its
+/// rows).
 pub(super) const COPIED_BYTES_MAX: usize = 4 << 20;
 
 /// The most rows that one log entry removes in a sweep.

@@ -238,7 +238,7 @@ impl List {
     }
 
     /// Keeps only a range of indices (LTRIM). If that is the smaller part of a long list, it is copied to a
-    /// new generation and the old one becomes garbage.
+    /// new generation (the number in the keys of its rows) and the old one becomes garbage.
     pub(crate) fn keep(&mut self, keys: &mut Keys<'_, '_>, range: Range<u64>) -> Result<(), EngineError> {
         let count = range.end - range.start;
         if let Self::Large { rows, .. } = &*self

@@ -257,7 +257,8 @@ impl Members {
         }
     }
 
-    /// Removes a member without ever rebuilding the collection, so its generation stays the same.
+    /// Removes a member without ever rebuilding the collection, so its generation (the number in the keys of its rows)
+    /// stays the same.
     pub(super) fn take(
         &mut self,
         keys: &mut Keys<'_, '_>,

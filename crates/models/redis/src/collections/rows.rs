@@ -1,4 +1,5 @@
-//! Access to the rows of one large collection, by names relative to its generation.
+//! Access to the rows of one large collection, by names relative to its generation (the number in the keys of its
+//! rows).
 
 use bytes::Bytes;
 use quorate_storage::engine::{EngineError, Pairs};

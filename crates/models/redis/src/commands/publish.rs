@@ -33,7 +33,7 @@ pub const CHANNEL_BYTES_MAX: usize = 64 << 10;
 pub type Receivers<'a> = &'a dyn Fn(&[u8], bool) -> u64;
 
 /// If this command publishes, appends the number of its receivers, which becomes its reply. Only the leader
-/// knows that number, and all replicas must store the same reply for a session.
+/// knows that number, and all replicas must store the same reply for an exactly-once write.
 pub fn count_receivers(args: &mut Vec<Bytes>, receivers: Receivers<'_>) {
     let [name, channel, _, ..] = &args[..] else { return };
     let is_sharded = name.eq_ignore_ascii_case(b"spublish");

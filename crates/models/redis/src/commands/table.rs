@@ -54,7 +54,7 @@ static COMMANDS: LazyLock<Vec<Command<Function>>> = LazyLock::new(|| {
     commands
 });
 
-/// The declarations of the corrected versions.
+/// The declarations of the corrected versions: commands with a bug fix that older replicas lack.
 static CORRECTED: LazyLock<Vec<Command<Function>>> = LazyLock::new(|| {
     let mut commands = COMMANDS.clone();
     commands.retain(|command| command.has_correction || command.later_options.is_some());

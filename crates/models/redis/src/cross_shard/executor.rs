@@ -78,11 +78,11 @@ pub struct BatchExecutor {
 #[derive(Debug, Default)]
 struct Written {
     ran: Vec<Ran>,
-    /// By slot, and row without its space.
+    /// By slot, and row without its space (a shard's row prefix).
     changes: BTreeMap<(u16, Bytes), Option<Bytes>>,
     /// Whether database 0 is flushed before `changes` are applied.
     flushes: bool,
-    /// The last generation that was given out, or 0.
+    /// The last generation (the number under which a large value's rows are stored) that was given out, or 0.
     generation: u64,
     bytes: usize,
     counts: KeyCounts,

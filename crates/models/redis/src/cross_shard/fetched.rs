@@ -25,7 +25,7 @@ pub enum Need {
     Row(Bytes),
     /// The first rows of a range.
     Range(RowRange),
-    /// Whether a write of a session, whose answer is stored under this slot, has already run.
+    /// Whether a write of an exactly-once session, whose answer is stored under this slot, has already run.
     Session(u16, SessionWrite),
     /// Whether a watched key has changed.
     Watch(WatchedKey),
@@ -97,7 +97,7 @@ pub struct Fetched {
     ranges: BTreeMap<Bytes, Bytes>,
     sessions: BTreeMap<(u128, u64, u32), Option<Outcome>>,
     pub(super) verdicts: BTreeMap<WatchedKey, u128>,
-    /// No collection in a locked slot has a higher generation.
+    /// No collection in a locked slot has a higher generation (the number in the keys of its rows).
     pub(super) generation: u64,
     pub(super) clocks: Clocks,
     /// The answers of the shards that were asked to open a view for a backup.

@@ -58,7 +58,8 @@ pub fn slot_of_key_row(encoded: &[u8]) -> Option<u16> {
     }
 }
 
-/// The key of the row that holds a cross-shard batch's prepared writes. `space` is the shard's session space.
+/// The key of the row that holds a cross-shard batch's prepared writes. `space` is the shard's session space (the row
+/// prefix that a flush keeps).
 #[must_use]
 pub fn prepared_key(space: Space) -> Vec<u8> {
     prefix_of(PREPARED, space)

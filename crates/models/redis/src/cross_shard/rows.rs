@@ -1,4 +1,4 @@
-//! The coordinator's names for rows. Rows travel between stores without their space.
+//! The coordinator's names for rows. Rows travel between stores without their space (a shard's row prefix).
 
 use bytes::Bytes;
 
@@ -23,7 +23,8 @@ pub(super) fn key_of(row: &[u8]) -> Option<&[u8]> {
         .get(size_of::<u16>() + size_of::<u32>()..)
 }
 
-/// For an element's row without its space: the prefix of all rows of its collection, and the generation.
+/// For an element's row without its space: the prefix of all rows of its collection, and the generation (the number in
+/// the keys of its rows).
 pub(super) fn collection_of(row: &[u8]) -> Option<(&[u8], u64)> {
     let prefix = match *row.first()? {
         layout::ELEMENT => row.get(..1 + size_of::<u16>() + size_of::<u64>())?,

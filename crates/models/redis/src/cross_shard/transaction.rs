@@ -27,7 +27,7 @@ pub(super) const TOO_MUCH: &str = "ERR what the transaction over slots writes, p
 #[derive(Debug)]
 pub struct Transaction {
     work: Work,
-    /// The transaction's writes in the client's session, each with the slot that stores its answer (C10).
+    /// The transaction's writes in the client's exactly-once session, each with the slot that stores its answer (C10).
     /// Empty for a read.
     writes: Vec<(u16, SessionWrite)>,
     pub(super) omits_strings: bool,

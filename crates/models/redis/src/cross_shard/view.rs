@@ -47,7 +47,7 @@ type Reads = (RowRange, Rc<Cell<u32>>);
 pub(super) struct PartialView<'a> {
     pub(super) fetched: &'a Fetched,
     pub(super) clock: TransactionClock<'a>,
-    /// The last generation that was given out.
+    /// The last generation (the number under which a large value's rows are stored) that was given out.
     generation: u64,
     has_missed: &'a AtomicBool,
     /// Whether the running transaction ignores the payload of strings.

@@ -13,7 +13,7 @@ use crate::layout::{self, unsharded};
 
 /// The most keys that are remembered.
 const KNOWN_MAX: usize = 256;
-/// How many garbage markers are swept at a time, and how often that number doubles while more are waiting.
+/// How many garbage markers are swept at a time, and how many times that number doubles while more are waiting.
 const MARKS_SWEPT: usize = 8;
 const DOUBLINGS_MAX: u32 = 3;
 
@@ -25,7 +25,7 @@ pub struct SweepCursor {
     unread: Vec<u8>,
     /// The keys of all rows before `unread`.
     known: BTreeSet<Bytes>,
-    /// How often the number of markers per search has been doubled.
+    /// How many times the number of markers per search has been doubled.
     doublings: u32,
 }
 
@@ -122,7 +122,7 @@ impl SweepCursor {
             }
             match view.get(key)? {
                 Some(value) => found.push((key.clone(), value)),
-                // Dropping a space removes its rows without a batch.
+                // Dropping a space (a shard's row prefix) removes its rows without a batch.
                 None => gone.push(key.clone()),
             }
         }

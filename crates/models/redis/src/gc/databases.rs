@@ -16,7 +16,7 @@ use crate::layout::{
 use crate::txn::Order;
 
 /// The log entry that removes the next keys that have expired by `until_ms`, and the next garbage rows.
-/// `None` if there is nothing to remove. `space` is the shard's session space.
+/// `None` if there is nothing to remove. `space` is the shard's session space (the row prefix that a flush keeps).
 ///
 /// # Errors
 ///
@@ -85,8 +85,8 @@ pub(crate) fn sweep_due(keys: &mut Keys<'_, '_>, from: &[u8], until_ms: u64) -> 
     Ok(due.len())
 }
 
-/// Removes a bounded number of rows of the given generations, if these are marked as garbage. Returns how
-/// many.
+/// Removes a bounded number of rows of the given generations (the numbers under which databases are stored), if these
+/// are marked as garbage. Returns how many.
 pub(crate) fn sweep_garbage(keys: &mut Keys<'_, '_>, buried: &[u64]) -> Result<usize, EngineError> {
     let (space, txn) = (keys.generations.space(), &mut *keys.txn);
     let mut removed = 0;

@@ -1,8 +1,8 @@
 //! Garbage collection of the elements of deleted collections.
 //!
-//! Deleting a large collection only writes a garbage marker for its generation. Sweeps then remove a bounded
-//! number of its rows per log entry. The marker's value is the name of the row at which the next sweep
-//! starts, so that it need not scan the tombstones of earlier sweeps.
+//! Deleting a large collection only writes a garbage marker for its generation (the number in the keys of its rows).
+//! Sweeps then remove a bounded number of its rows per log entry. The marker's value is the name of the row at which
+//! the next sweep starts, so that it need not scan the tombstones of earlier sweeps.
 
 use bytes::Bytes;
 use quorate_proto::Op;

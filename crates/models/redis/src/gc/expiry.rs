@@ -41,7 +41,8 @@ impl Due {
 
 /// Finds entries of the expiry index with deadlines up to and including `until_ms`, earliest first, for the
 /// leader to put into a sweep (T3). Examines at most `limit` entries after the engine key `after`, counting
-/// those of other shards in the same space. Entries may be stale, so the sweep checks each key again.
+/// those of other shards in the same space (a shard's row prefix). Entries may be stale, so the sweep checks each key
+/// again.
 ///
 /// # Errors
 ///

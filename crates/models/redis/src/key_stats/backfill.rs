@@ -79,7 +79,7 @@ pub fn step(txn: &mut Txn<'_>, spaces: Spaces, slots: Range<u16>, rows: usize) -
     Ok(true)
 }
 
-/// The shard's keys of all databases, from a row without its space on.
+/// The shard's keys of all databases, from a row without its space (a shard's row prefix) on.
 fn keys_from<'a>(
     view: &'a dyn View,
     spaces: Spaces,

@@ -25,7 +25,7 @@ const DUE_MAX: usize = 1 << 16;
 const SPARSE_BUCKETS: usize = 8;
 
 /// Counts the keys that have not expired. `slots` matters only in database 0, and `sessions` is the shard's
-/// session space.
+/// session space (the row prefix that a flush keeps).
 pub(crate) fn live(
     view: &dyn View,
     sessions: Space,

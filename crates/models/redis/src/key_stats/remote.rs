@@ -9,7 +9,7 @@ use crate::layout::{COUNT, Location, ReadTime, prefix_of, unsharded};
 /// A request for the number of live keys in a database at a given time.
 #[derive(Debug)]
 pub(crate) struct CountRequest {
-    /// The generation of an unsharded database; `None` for database 0.
+    /// The generation of an unsharded database (the number in the keys of its rows); `None` for database 0.
     pub(super) generation: Option<u64>,
     pub(super) time: ReadTime,
 }
@@ -34,7 +34,7 @@ impl CountRequest {
         Ok(view.get(&row)?.as_ref().and_then(Self::number_in))
     }
 
-    /// Decodes a row name without its space; `None` if it is not a count request.
+    /// Decodes a row name without its space (a shard's row prefix); `None` if it is not a count request.
     pub(crate) fn of(row: &[u8]) -> Option<Self> {
         let [kind @ (COUNT | unsharded::COUNT), _, _, numbers @ ..] = row else {
             return None;

@@ -1,4 +1,4 @@
-//! How counts are stored. A count of zero has no row, so a flush, which switches to an empty space, resets
+//! How counts are stored. A count of zero has no row, so a flush, which switches to an empty space (row prefix), resets
 //! all counts.
 
 use std::ops::{AddAssign, Range, Sub};
@@ -156,7 +156,7 @@ impl Progress {
     const BEFORE: u8 = 0;
     const COMPLETE: u8 = 1;
 
-    /// Reads the progress of the shard whose session space is `space`.
+    /// Reads the progress of the shard whose session space (the row prefix that a flush keeps) is `space`.
     pub(super) fn load(view: &dyn View, space: Space) -> Result<Self, EngineError> {
         let Some(value) = view.get(&prefix_of(unsharded::COUNT, space))? else {
             return Ok(Self::Before(Bytes::new()));

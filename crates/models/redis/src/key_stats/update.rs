@@ -129,8 +129,8 @@ fn plus<Row>(mut count: Count, keys: &[(Row, Count)]) -> Count {
     count
 }
 
-/// Hands the slots from `border` on to a new shard, whose session space is `child`. The per-slot counts stay
-/// in place.
+/// Hands the slots from `border` on to a new shard, whose session space (the row prefix that a flush keeps) is `child`.
+/// The per-slot counts stay in place.
 ///
 /// # Errors
 ///

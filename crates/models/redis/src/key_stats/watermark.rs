@@ -76,7 +76,7 @@ impl Index {
         }
         for pair in self.entries(txn, [first.unwrap_or(mark), time]) {
             let (entry, _) = pair?;
-            // Skip the entries of other shards in the same space, which differ between replicas.
+            // Skip the entries of other shards in the same space (a shard's row prefix), which differ between replicas.
             if matches!(self, Self::Unsharded(_))
                 || split_expiry_key(&entry).is_some_and(|(_, key)| slots.contains(&slot_of(&key)))
             {

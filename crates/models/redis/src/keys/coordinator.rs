@@ -52,7 +52,7 @@ impl Keys<'_, '_> {
             .map_or(self.now_ms(), |clock| clock.time_reply(self.now_ms()))
     }
 
-    /// The current space of database 0 at the coordinator.
+    /// The current space (a shard's row prefix) of database 0 at the coordinator.
     pub(crate) fn sharded_space(&self) -> Result<Space, EngineError> {
         assert!(self.spans_shards, "a shard has only a part of database 0");
         Ok(flushed_to(self.txn.get(&prefix_of(FLUSHED, FETCHED))?.as_ref()))

@@ -1,4 +1,4 @@
-//! The table that maps each of the databases 1 to 15 to its generation.
+//! The table that maps each of the databases 1 to 15 to its generation (the number in the keys of its rows).
 //!
 //! All keys of such a database are stored under a generation: a number that no other database or collection
 //! of the shard has ever had. FLUSHDB gives the database a new generation and SWAPDB exchanges two, so both
@@ -38,7 +38,7 @@ pub(crate) struct Databases {
 }
 
 impl Databases {
-    /// Reads the table of the shard whose session space is `space`.
+    /// Reads the table of the shard whose session space (the row prefix that a flush keeps) is `space`.
     pub(crate) fn load(txn: &Txn<'_>, space: Space) -> Result<Self, EngineError> {
         Self::of_row(txn.get(&unsharded::table_key(space))?, space)
     }

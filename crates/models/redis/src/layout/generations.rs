@@ -12,7 +12,7 @@ use crate::txn::Txn;
 /// never used twice in a slot, and a leftover row can never belong to a live collection.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Generations {
-    /// The shard's session space. The counter is stored there so that it survives a flush.
+    /// The shard's session space (a row prefix). The counter is stored there so that it survives a flush.
     space: Space,
     /// The cached value of the counter.
     last: Option<u64>,

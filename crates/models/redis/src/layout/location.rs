@@ -16,7 +16,7 @@ use super::{
 pub(crate) enum Location {
     /// Database 0, sorted by slot.
     Sharded(Space),
-    /// One of the databases 1 to 15, under its generation.
+    /// One of the databases 1 to 15, under its generation (the number in the keys of its rows).
     Unsharded(Space, u64),
 }
 

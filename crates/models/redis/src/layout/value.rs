@@ -243,7 +243,7 @@ pub(crate) fn type_and_payload(value: &[u8]) -> Option<&[u8]> {
     )
 }
 
-/// The generations under which a value has rows. Only a hash with deadlines can have two.
+/// The generations (unique numbers in row keys) under which a value has rows. Only a hash with deadlines can have two.
 pub(crate) fn generations_of(stored: &Stored) -> impl Iterator<Item = u64> {
     generation_places(stored).map(|(_, generation)| generation)
 }

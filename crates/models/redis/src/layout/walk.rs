@@ -45,7 +45,8 @@ impl Walk {
         }
     }
 
-    /// Reads the progress of the shard whose session space is `space`; `None` if the walk has not begun.
+    /// Reads the progress of the shard whose session space (the row prefix that a flush keeps) is `space`; `None` if
+    /// the walk has not begun.
     pub(crate) fn load(view: &dyn View, space: Space) -> Result<Option<Self>, EngineError> {
         let Some(row) = view.get(&key(space))? else {
             return Ok(None);

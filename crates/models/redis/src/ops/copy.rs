@@ -1,4 +1,7 @@
 //! Moves and copies values between keys, for RENAME, COPY, MOVE and RESTORE.
+//!
+//! A large value keeps its elements in rows of their own, whose keys contain the slot and a *generation*: a number that
+//! is given out once. The payload of the key records that number.
 
 use bytes::Bytes;
 use quorate_storage::engine::{EngineError, Pair};
@@ -20,11 +23,14 @@ impl Keys<'_, '_> {
         stored: &Stored,
     ) -> Result<Stored, EngineError> {
         let (mut copy, slot) = (stored.clone(), slot_of(to));
+        // The current time at the source's shard and at the target's.
         let (before, after) = (
             self.read_time_of(location, from),
             self.read_time_of(self.location, to),
         );
         let ahead_ms = after.wall_ms.wrapping_sub(before.wall_ms).cast_signed();
+        // A key's deadline is measured by the leader's wall clock, or, if an old log entry set it, by the shard's
+        // monotonic time. Deadlines of fields always use the wall clock.
         let key_ahead_ms = match stored.clock {
             Clock::Wall => ahead_ms,
             Clock::Shard => after.shard_ms.wrapping_sub(before.shard_ms).cast_signed(),
@@ -39,6 +45,7 @@ impl Keys<'_, '_> {
             copy.payload = self.copy_fields((location, from), to, stored, ahead_ms)?;
             return Ok(copy);
         }
+        // Copy the rows of each generation under a new one, and write that into the payload at offset `at`.
         for (at, old) in generation_places(stored) {
             let [start, end] =
                 [old, old + 1].map(|generation| location.element_key(slot_of(from), generation, &[]));
@@ -47,6 +54,7 @@ impl Keys<'_, '_> {
                 .range(&start, &end, Order::Ascending)
                 .collect::<Result<_, _>>()?;
             let new = self.generations.next(self.txn)?;
+            // If the copy is a chunked string, it counts as created by the current log entry.
             self.own_strings_from = self.own_strings_from.min(new);
             for (row, value) in rows {
                 self.txn
@@ -93,6 +101,7 @@ impl Keys<'_, '_> {
             self.txn
                 .put(self.location.expiry_key(deadline_ms, key), Bytes::new());
         }
+        // Encodes the value, converting a string that is still in the old encoding.
         let encoded = self.adopt(key, stored)?;
         self.txn.put(at, encoded);
         // Redis publishes `new` here even if the key existed.
@@ -103,12 +112,15 @@ impl Keys<'_, '_> {
     /// Renames a key, replacing any key with the new name. The elements of a large collection are copied only
     /// if the slot changes.
     pub(crate) fn rename(&mut self, from: &[u8], to: &[u8], stored: &Stored) -> Result<(), Stop> {
+        // Only the cross-shard coordinator renames between slots of database 0. The keys of element rows contain the
+        // slot, so the rows must be copied.
         if self.spans_shards && matches!(self.location, Location::Sharded(_)) && slot_of(from) != slot_of(to)
         {
             let copy = self.copy_elements((self.location, from), to, stored)?;
             self.erase(from, self.at(from), stored);
             return self.put_stored(to, &copy);
         }
+        // Removes the old key only. Its element rows pass to the new one.
         self.release(from, stored);
         self.put_stored(to, stored)
     }

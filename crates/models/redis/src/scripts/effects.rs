@@ -123,8 +123,8 @@ pub(crate) fn pack<E>(
     Ok(())
 }
 
-/// Applies the effects that [`run`](super::run) has returned. The shard's cached generation counter is stale
-/// afterwards.
+/// Applies the effects that [`run`](super::run) has returned. The shard's cached generation counter, which numbers
+/// large values, is stale afterwards.
 ///
 /// # Errors
 ///

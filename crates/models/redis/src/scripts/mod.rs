@@ -68,7 +68,7 @@ pub trait Runner {
 /// The environment in which the leader runs scripts.
 #[derive(Clone, Copy)]
 pub struct Setting<'a> {
-    /// The spaces of the shard's state.
+    /// The spaces (row prefixes) of the shard's state.
     pub spaces: Spaces,
     /// The time of the log entries.
     pub time: EntryTime,

@@ -16,8 +16,9 @@ const EXPIRY_AT: usize = 3;
 /// digest.
 const SILENT_FROM: usize = 5;
 
-/// Hashes all rows in order, without their space, including the session table and the controller's rows.
-/// Replicas with equal content get equal digests. Reads the whole shard.
+/// Hashes all rows in order, without their space (a shard's row prefix), including the session table (which
+/// deduplicates retried writes) and the controller's rows. Replicas with equal content get equal digests. Reads the
+/// whole shard.
 ///
 /// # Errors
 ///

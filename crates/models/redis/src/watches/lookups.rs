@@ -1,5 +1,6 @@
-//! Reads the state before a batch that watches in databases 1 to 15 depend on. This may need the disk, so it
-//! is separate from the table and can run on another thread.
+//! FLUSHDB and SWAPDB change keys of databases 1 to 15 without writing their rows. To decide which WATCHes such a write
+//! batch aborts, the watch table needs the state from before the batch, which this module reads. This may need the
+//! disk, so it is separate from the table and can run on another thread.
 
 use std::collections::BTreeSet;
 
@@ -12,9 +13,11 @@ use crate::txn::Txn;
 /// The reads to do before a batch.
 #[derive(Debug)]
 pub struct Lookups {
+    /// The row prefix under which the shard stores its table of databases.
     pub(super) space: Space,
+    /// The databases that the batch may swap; bit `n` stands for database `n`.
     pub(super) swapped: u16,
-    /// The watched keys that a swap might bring.
+    /// Watched keys that are absent or not read yet, and that a swap might make exist.
     pub(super) keys: Vec<Bytes>,
 }
 

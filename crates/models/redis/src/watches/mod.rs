@@ -336,7 +336,7 @@ impl Watches {
         }
     }
 
-    /// Forgets the keys that a batch changes. `space` is the shard's session space.
+    /// Forgets the keys that a batch changes. `space` is the shard's session space (the row prefix that a flush keeps).
     ///
     /// # Errors
     ///

@@ -15,7 +15,7 @@ fn entries(positions: &[(u64, u64)]) -> Vec<Entry> {
     positions.iter().map(entry).collect()
 }
 
-/// Entries 4 and 5 behind a base at 3, as after log GC.
+/// Entries 4 and 5 after a base at 3, as after log GC.
 fn log() -> Log {
     let mut log = Log::new(
         HardState::default(),

@@ -37,7 +37,7 @@ impl Follower {
         }
     }
 
-    /// Gets entries behind `prev` from the leader of term 1.
+    /// Gets entries after `prev` from the leader of term 1.
     fn hear(&mut self, prev: u64, payloads: impl IntoIterator<Item = Payload>, commit: u64) {
         let entry = |(index, payload)| Entry {
             term: Term(1),

@@ -63,7 +63,7 @@ pub fn is_down(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|inner| inner.is::<Down>())
 }
 
-/// How often each kind of operation was called.
+/// How many times each kind of operation was called.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Counts {
     /// All operations that change something: writes, syncs, creations, renames, removals.
@@ -194,8 +194,9 @@ impl SimDisk {
         self.lock().restart();
     }
 
-    /// Kills the process during the `n`-th mutating operation from now (1 is the next). A write then reaches the cache
-    /// partially; any other operation may or may not happen. All calls fail with [`Down`] until `crash` or
+    /// Schedules a simulated kill of the process for the `n`-th mutating operation from now (1 is the next). A write
+    /// then reaches the cache partially; any other operation may or may not happen. All calls fail with [`Down`] until
+    /// `crash` or
     /// `process_kill`.
     pub fn crash_at(&self, n: u64) {
         let mut inner = self.lock();
@@ -214,7 +215,7 @@ impl SimDisk {
         inner.sync_fault = Some((inner.counts.syncs + n, fault));
     }
 
-    /// Fails every creation until called again with `None`.
+    /// Fails every creation or extension of a file until called again with `None`.
     pub fn fail_creates(&self, fault: Option<Fault>) {
         self.lock().create_fault = fault;
     }
@@ -241,7 +242,7 @@ impl SimDisk {
         }
     }
 
-    /// How often each kind of operation was called so far.
+    /// How many times each kind of operation was called so far.
     pub fn counts(&self) -> Counts {
         self.lock().counts
     }
@@ -476,6 +477,7 @@ impl Disk for SimDisk {
         };
         let free = inner.available();
         let fault = inner.create_fault.or((len > free).then_some(Fault::NoSpace));
+        // A creation that fails or is interrupted leaves a file of a random, partial length.
         let mut full = len as usize;
         if dies || fault.is_some() {
             full = inner.rng.below(len.min(free) + 1) as usize;

@@ -34,7 +34,7 @@ pub(super) fn handshakes_max() -> usize {
     eighth.map_or(HANDSHAKES_MAX, |eighth| eighth.clamp(1, HANDSHAKES_MAX))
 }
 
-/// The dialing state of one channel to one store.
+/// The dialing state of one channel (Raft or bulk connection) to one store.
 pub(super) struct Dial {
     /// The store's configured address. `None` if the store is known only from its announcement.
     address: Option<String>,
@@ -91,7 +91,7 @@ impl Dial {
         }
     }
 
-    /// The address for an attempt, counted from 0, and how often that address was tried before.
+    /// The address for an attempt, counted from 0, and how many times that address was tried before.
     fn address_for(&self, attempt: usize) -> (&str, usize) {
         match (self.address.as_deref(), self.announced.as_deref()) {
             (Some(_), Some(announced)) if attempt % 2 == 1 => (announced, attempt / 2),

@@ -1,5 +1,5 @@
 //! [`Peers`]: all connections of a node to other nodes. The submodules add dialing, the handshake, reading, timers,
-//! relaying and the opening of worker links.
+//! relaying and the opening of worker links (per-worker connections).
 
 mod dialing;
 mod handshake;
@@ -73,7 +73,7 @@ pub struct Peers<M = PeerMessage> {
     messages: PhantomData<M>,
 }
 
-/// One channel to one store.
+/// One channel (Raft or bulk connection) to one store.
 #[derive(Default)]
 struct Link {
     /// The token of the connection that is up.

@@ -11,8 +11,9 @@ use crate::inquiry::UNFORMATTED;
 use crate::{Channel, Circuits, DirectLinks, PeerEvent, admission};
 
 impl Peers {
-    /// Moves the events of the direct connections from `direct` to `out`. A circuit message is replaced by the events
-    /// of its circuit, or is forwarded if this store is the relay. Connections that break meanwhile are reported in
+    /// Moves the events of the direct connections from `direct` to `out`. A message of a circuit (a relayed connection)
+    /// is replaced by the events of its circuit, or is forwarded if this store is the relay. Connections that break
+    /// meanwhile are reported in
     /// `direct`.
     #[inline]
     pub fn run_circuits(

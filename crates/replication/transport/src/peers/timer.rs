@@ -35,7 +35,7 @@ impl<M: PeerCodec> Peers<M> {
         }
     }
 
-    /// Logs problems that have ended, with how often they occurred.
+    /// Logs problems that have ended, with how many times they occurred.
     fn log_ended(&mut self) {
         for Ended {
             problem,

@@ -10,6 +10,9 @@
 //! ```
 //!
 //! Only the leader creates patches, so how it finds the parts is not part of the format.
+//!
+//! A *name* is the key of a row within its collection. In the diagram, numbers after a colon are bytes unless they say
+//! bits.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -23,7 +26,8 @@ use super::page::PAGE_BYTES_MAX;
 use super::root::{COUNT_BYTES, NUMBER_BYTES, TREE};
 use crate::layout::malformed;
 
-/// The name of a patch among the changes of its collection. No row has it, and it sorts before the pages.
+/// The row name under which a patch is listed among its collection's changed rows. No row has it, and it sorts before
+/// the pages.
 pub(crate) const NAME: &[u8] = &[TREE];
 
 const LENGTH_BITS: u32 = 14;
@@ -40,7 +44,8 @@ pub(crate) type Pages<'a> = BTreeMap<&'a [u8], Bytes>;
 /// A byte range of the named old page, or of the new page if there is no name.
 type Part<'a> = (Option<&'a [u8]>, Range<usize>);
 
-/// Whether this row of a tree can be patched. The short tail of a long key is treated like a page.
+/// Whether a row with this value is small enough to be patched. Besides pages, a tree has rows with the rest (the tail)
+/// of a long key; a short one is patched as if it were a page.
 pub(crate) fn takes(row: &[u8]) -> bool {
     row.len() <= PAGE_BYTES_MAX
 }
@@ -56,6 +61,8 @@ pub(crate) fn between(old: &Pages<'_>, new: &Pages<'_>) -> Bytes {
     for (&name, page) in new {
         assert!(takes(page), "a page has {} bytes", page.len());
         let mut sources = Vec::from_iter(old.get(name).map(|own| (name, &own[..])));
+        // Begin with the old version of this page. While a piece that was not found is an indexed cell of another old
+        // page, add that page to the sources and search again.
         let parts = loop {
             let parts = parts_of(page, &sources);
             let not_found = parts.iter().filter(|(source, _)| source.is_none());
@@ -66,6 +73,7 @@ pub(crate) fn between(old: &Pages<'_>, new: &Pages<'_>) -> Bytes {
             }
         };
         encoded.clear();
+        // Adjacent parts from the same source are encoded as one.
         for run in parts.chunk_by(|a, b| a.0 == b.0 && a.1.end == b.1.start) {
             let (source, bytes) = (run[0].0, run[0].1.start..run[run.len() - 1].1.end);
             let kind = source.map_or(NEW, |source| if source == name { KEPT } else { MOVED });
@@ -155,8 +163,8 @@ fn parts_of<'a>(page: &[u8], sources: &[(&'a [u8], &'a [u8])]) -> Vec<Part<'a>> 
     pieces(page).map(part_of).collect()
 }
 
-/// Splits any bytes as if they were a page: into the height and the cells. The count at the end of an inner
-/// cell is a separate piece.
+/// Splits a page into the pieces that a patch can reuse: the height byte and each cell. Other bytes, such as the tail
+/// of a key, are split by the same rules without failing. The count at the end of an inner cell is a separate piece.
 fn pieces(page: &[u8]) -> impl Iterator<Item = Range<usize>> {
     let count_bytes = if page.first() == Some(&0) { 0 } else { COUNT_BYTES };
     let after = |at: &usize| match *page.get(*at..)? {

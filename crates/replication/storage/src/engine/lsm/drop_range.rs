@@ -1,7 +1,7 @@
 //! Dropping key ranges, in the manner of RocksDB's `DeleteFilesInRange`.
 //!
 //! Keys in the memtables get tombstones right away, a slice per call. Then the compaction thread deletes the tables
-//! that lie entirely within the range, and writes tombstones for the keys left at its edges. So a large range costs
+//! that are entirely within the range, and writes tombstones for the keys left at its edges. So a large range costs
 //! little more than a small one, and most of its space is freed at once. All ranges that are due share one run of
 //! tombstones, and so its syncs.
 

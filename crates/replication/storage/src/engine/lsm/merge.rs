@@ -78,7 +78,7 @@ impl ScanPlan {
     }
 }
 
-/// What a layer holds for a key.
+/// What a layer (a memtable, or the tables) holds for a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Change {
     Put,

@@ -21,7 +21,7 @@ const NOTES_EVERY: u64 = 1 << 16;
 
 pub(super) struct Scan {
     merge: Merge,
-    /// Dropped after the cursors, so that they never hold the last reference to a layer.
+    /// Dropped after the cursors, so that they never hold the last reference to a layer (a memtable, or the tables).
     snapshot: LsmSnapshot,
     pairs: u64,
     deletes: u64,

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 /// The debt at which writers pause. They may check again only a tick later, and should still have some debt then.
 const CREDIT_US: u64 = 100_000;
 
-/// Updated under the lock of the layers, and read without it.
+/// Updated under the lock of the layers (memtables and tables), and read without it.
 pub(super) struct Throttle {
     began: Instant,
     /// When the debt will be paid; 0 without one.

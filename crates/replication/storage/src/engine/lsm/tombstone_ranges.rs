@@ -2,10 +2,10 @@
 //! a queue, would make every scan skip the same tombstones until they are compacted. With this cache, later scans seek
 //! past them.
 //!
-//! Unlike RocksDB's range tombstones, these ranges delete nothing and are never stored. A range belongs to one layer,
-//! and says that this layer and all older ones, read together, had no value there as of some batch. No write can make
-//! that false, so writers ignore the cache. A scan still reads the newer layers, and those B+-tree leaves of the
-//! layer's own memtable that have gained keys since.
+//! Unlike RocksDB's range tombstones, these ranges delete nothing and are never stored. A range belongs to one layer (a
+//! memtable, or all tables together), and says that this layer and all older ones, read together, had no value there as
+//! of some write batch. No write can make that false, so writers ignore the cache. A scan still reads the newer layers,
+//! and those B+-tree leaves of the layer's own memtable that have gained keys since.
 //!
 //! A flush passes the memtable's ranges on to the tables, split around the values that it writes. Compactions do not
 //! change what reads see, and leave the ranges alone.
@@ -37,9 +37,9 @@ const CANDIDATES: usize = 8;
 pub(super) struct TombstoneRange {
     pub(super) start: Bytes,
     pub(super) end: Bytes,
-    /// The batch of its memtable at which the range was found. Unused for the tables' ranges.
+    /// The number of the last write batch that the scan saw when it found the range. Unused for the tables' ranges.
     pub(super) batch: u64,
-    /// The approximate number of tombstones in the range.
+    /// The approximate number of tombstones in the range, which is the work that it saves a scan.
     pub(super) worth: u64,
 }
 
@@ -78,6 +78,7 @@ impl TombstoneRanges {
             && old.end > new.start
         {
             let mut old = self.remove(&start.clone());
+            // Equal shares for the overlap and for what remains of `old` on either side of it.
             old.worth /= 1 + u64::from(old.start < new.start) + u64::from(new.end < old.end);
             new.worth += old.worth;
             self.add(TombstoneRange {
@@ -106,7 +107,8 @@ impl TombstoneRanges {
         for range in self.by_start.into_values() {
             let put = |key: &[u8], value: Option<&[u8]>| value.map(|_| Bytes::copy_from_slice(key));
             let puts = changes(slice::from_ref(memtable), &range.start, &range.end, put).flatten();
-            // With more values than this, the pieces would be worthless.
+            // A range must never cover a value, or scans would skip it. Cutting the list short is safe only because the
+            // worth of each piece is then 0, so that the whole range is dropped below.
             let mut ends: Vec<_> = puts.take((range.worth / UPKEEP) as usize).collect();
             ends.push(range.end);
             let worth = (range.worth / ends.len() as u64).saturating_sub(UPKEEP);

@@ -383,7 +383,7 @@ impl Tree {
         self.changing(|| self.tree().major_compact(table_bytes, self.visible.get()))
     }
 
-    /// Deletes the tables that lie wholly in a range.
+    /// Deletes the tables that are entirely in a range.
     pub(super) fn drop_tables(&self, range: Bounds<'_>) -> Result<Step, EngineError> {
         // Check first: the tree would sync a new manifest even if nothing changes.
         let has = |key: &[u8]| RangeBounds::<[u8]>::contains(&range, key);

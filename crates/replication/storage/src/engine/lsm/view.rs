@@ -1,5 +1,5 @@
-//! The read path: the current layers, and snapshots of them. Readers take no lock that is held for a whole batch, and
-//! never free a memtable or a table.
+//! The read path: the current layers (memtables and tables), and snapshots of them. Readers take no lock that is held
+//! for a whole batch, and never free a memtable or a table.
 
 use std::sync::Arc;
 
