@@ -3,7 +3,7 @@
 //! It blocks and needs no runtime. It reports every failure, and whether the command may have run
 //! ([`ClientError::may_have_run`]).
 
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
@@ -48,10 +48,10 @@ impl std::fmt::Display for ClientError {
         match self {
             Self::Connect { addr, source } => write!(f, "cannot connect to {addr}: {source}"),
             Self::Broken { addr, source } => match source.kind() {
-                io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
+                ErrorKind::WouldBlock | ErrorKind::TimedOut => {
                     write!(f, "{addr} did not answer in time")
                 }
-                io::ErrorKind::UnexpectedEof => write!(f, "{addr} closed the connection without an answer"),
+                ErrorKind::UnexpectedEof => write!(f, "{addr} closed the connection without an answer"),
                 _ => write!(f, "connection to {addr} broke: {source}"),
             },
         }
@@ -118,7 +118,7 @@ impl Client {
     pub fn connect(addr: &str, timeout: Duration) -> Result<Self, ClientError> {
         let endpoint = addr.parse().map_err(|why: String| ClientError::Connect {
             addr: "a URL".to_owned(),
-            source: io::Error::new(io::ErrorKind::InvalidInput, why),
+            source: io::Error::new(ErrorKind::InvalidInput, why),
         })?;
         Self::open(&endpoint, timeout)
     }
@@ -127,7 +127,7 @@ impl Client {
     pub fn open(endpoint: &Endpoint, timeout: Duration) -> Result<Self, ClientError> {
         let addr = &endpoint.addr;
         let connect = || -> io::Result<TcpStream> {
-            let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+            let mut last = io::Error::new(ErrorKind::NotFound, "the name has no address");
             for resolved in Lookup::begin(addr).wait(timeout)? {
                 match TcpStream::connect_timeout(&resolved, timeout) {
                     Ok(stream) => {
@@ -183,7 +183,7 @@ impl Client {
         for command in login.iter().chain(&select) {
             match self.exchange(command)? {
                 Reply::Error(why) if why.starts_with("WRONGPASS") => {
-                    return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
+                    return Err(io::Error::new(ErrorKind::PermissionDenied, why));
                 }
                 Reply::Error(why) => return Err(io::Error::other(why)),
                 _ => {}
@@ -249,15 +249,12 @@ impl Client {
                 }
                 Ok(None) => {}
                 Err(resp::Malformed) => {
-                    return Err(io::Error::new(
-                        io::ErrorKind::InvalidData,
-                        "the answer is not RESP",
-                    ));
+                    return Err(io::Error::new(ErrorKind::InvalidData, "the answer is not RESP"));
                 }
             }
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                return Err(io::ErrorKind::TimedOut.into());
+                return Err(ErrorKind::TimedOut.into());
             }
             self.stream.set_read_timeout(Some(left))?;
             // The buffer doubles, because a large reply is decoded again after each read.
@@ -267,9 +264,9 @@ impl Client {
                 None => self.stream.read(&mut self.buf[filled..]),
             };
             match read {
-                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
                 Ok(n) => filled += n,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
         }

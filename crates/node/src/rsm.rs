@@ -106,11 +106,7 @@ impl<S: StateMachine, W> Replica<S, W> {
                 self.bytes = 0;
                 let later = self.waiting.split_off(&(CommandIndex(index.0 + 1), Term(0)));
                 let covered = std::mem::replace(&mut self.waiting, later);
-                done.extend(
-                    covered
-                        .into_values()
-                        .map(|waiter| (waiter, Err(NotDone::Unknown))),
-                );
+                done.extend(Self::fail(covered, NotDone::Unknown));
                 term
             }
             Applied::NewTerm { term, .. } => term,
@@ -125,21 +121,17 @@ impl<S: StateMachine, W> Replica<S, W> {
         let waiting = std::mem::take(&mut self.waiting);
         let (lost, waiting) = waiting.into_iter().partition(|((_, of), _)| *of < term);
         self.waiting = waiting;
-        let lost: BTreeMap<_, W> = lost;
-        done.extend(
-            lost.into_values()
-                .map(|waiter| (waiter, Err(NotDone::NotApplied))),
-        );
+        done.extend(Self::fail(lost, NotDone::NotApplied));
         done
     }
 
     /// Fails all waiters with [`NotDone::Unknown`]. Call it when the stream has ended.
     pub fn give_up(&mut self) -> Vec<Decided<S, W>> {
-        let waiting = std::mem::take(&mut self.waiting);
-        waiting
-            .into_values()
-            .map(|waiter| (waiter, Err(NotDone::Unknown)))
-            .collect()
+        Self::fail(std::mem::take(&mut self.waiting), NotDone::Unknown)
+    }
+
+    fn fail(waiters: BTreeMap<(CommandIndex, Term), W>, why: NotDone) -> Vec<Decided<S, W>> {
+        waiters.into_values().map(|waiter| (waiter, Err(why))).collect()
     }
 
     /// Makes a snapshot if one is due. Pass it to [`crate::Handle::snapshot`].

@@ -124,10 +124,7 @@ impl MemStorage {
         let stored = self.snapshot.meta.index;
         // A snapshot at zero only carries the configuration of a group that starts.
         if stored > Index(0) && stored >= snapshot.meta.index {
-            return Err(StorageError::Compacted {
-                first: stored.next(),
-                asked: snapshot.meta.index,
-            });
+            return Err(compacted(stored, snapshot.meta.index));
         }
         self.entries = vec![placeholder(snapshot.meta.index, snapshot.meta.term)];
         self.conf_state = snapshot.meta.conf_state.clone();
@@ -148,10 +145,7 @@ impl MemStorage {
         data: Bytes,
     ) -> Result<&Snapshot, StorageError> {
         if index <= self.snapshot.meta.index {
-            return Err(StorageError::Compacted {
-                first: self.snapshot.meta.index.next(),
-                asked: index,
-            });
+            return Err(compacted(self.snapshot.meta.index, index));
         }
         let term = self.term(index)?;
         self.snapshot = Snapshot {
@@ -174,10 +168,7 @@ impl MemStorage {
     pub fn compact(&mut self, index: Index) -> Result<(), StorageError> {
         let offset = self.offset();
         if index <= offset {
-            return Err(StorageError::Compacted {
-                first: offset.next(),
-                asked: index,
-            });
+            return Err(compacted(offset, index));
         }
         let term = self.term(index)?;
         let keep_from = self.slot(index)?;
@@ -197,15 +188,23 @@ impl MemStorage {
         usize::try_from(index.0 - self.offset().0)
             .ok()
             .filter(|slot| *slot <= self.entries.len())
-            .ok_or(StorageError::Unavailable {
-                last: self.last(),
-                asked: index,
-            })
+            .ok_or(self.unavailable(index))
     }
 
     fn last(&self) -> Index {
         Index(self.offset().0 + self.entries.len() as u64 - 1)
     }
+
+    fn unavailable(&self, asked: Index) -> StorageError {
+        let last = self.last();
+        StorageError::Unavailable { last, asked }
+    }
+}
+
+/// The error for `asked` when everything up to `removed` is gone.
+fn compacted(removed: Index, asked: Index) -> StorageError {
+    let first = removed.next();
+    StorageError::Compacted { first, asked }
 }
 
 impl Storage for MemStorage {
@@ -222,16 +221,10 @@ impl Storage for MemStorage {
     ) -> Result<(), StorageError> {
         let offset = self.offset();
         if low <= offset {
-            return Err(StorageError::Compacted {
-                first: offset.next(),
-                asked: low,
-            });
+            return Err(compacted(offset, low));
         }
         if end.0 > self.last().0 + 1 {
-            return Err(StorageError::Unavailable {
-                last: self.last(),
-                asked: end.prev(),
-            });
+            return Err(self.unavailable(end.prev()));
         }
         if low > end {
             return Err(StorageError::Failed(String::from(
@@ -254,18 +247,12 @@ impl Storage for MemStorage {
     fn term(&self, index: Index) -> Result<Term, StorageError> {
         let offset = self.offset();
         if index < offset {
-            return Err(StorageError::Compacted {
-                first: offset.next(),
-                asked: index,
-            });
+            return Err(compacted(offset, index));
         }
         let slot = self.slot(index)?;
         match self.entries.get(slot) {
             Some(entry) => Ok(entry.term),
-            None => Err(StorageError::Unavailable {
-                last: self.last(),
-                asked: index,
-            }),
+            None => Err(self.unavailable(index)),
         }
     }
 

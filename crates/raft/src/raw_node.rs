@@ -137,13 +137,7 @@ impl<S: Storage> RawNode<S> {
         if self.raft.role == Role::Leader {
             return self.raft.read_index(ReadRequest { from: None, context });
         }
-        let body = MessageBody::ReadIndex { context };
-        self.raft.step(Message {
-            from: self.raft.id,
-            to: self.raft.id,
-            term: Term(0),
-            body,
-        })
+        self.step_local(MessageBody::ReadIndex { context })
     }
 
     /// Hands leadership to `target`. A follower forwards the request to its leader.
@@ -155,13 +149,13 @@ impl<S: Storage> RawNode<S> {
         if self.raft.role == Role::Leader {
             return self.raft.transfer(target);
         }
-        let body = MessageBody::TransferLeader { target };
-        self.raft.step(Message {
-            from: self.raft.id,
-            to: self.raft.id,
-            term: Term(0),
-            body,
-        })
+        self.step_local(MessageBody::TransferLeader { target })
+    }
+
+    /// Steps a request of the application, as a message without a term from this member to itself.
+    fn step_local(&mut self, body: MessageBody) -> Result<(), StepError> {
+        let (from, to, term) = (self.raft.id, self.raft.id, Term(0));
+        self.raft.step(Message { from, to, term, body })
     }
 
     /// Makes a follower forget its leader, so that it grants votes and pre-votes at once. Use this when the leader is

@@ -13,6 +13,7 @@ use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
+use core::ops::Range;
 
 use bytes::Bytes;
 
@@ -158,26 +159,35 @@ fn read<S: Storage>(storage: &S, low: u64, end: u64, max_bytes: u64) -> Result<V
     Ok(found)
 }
 
+fn expect_entries<S: Storage>(
+    claim: &'static str,
+    storage: &S,
+    range: Range<u64>,
+    right: &Result<Vec<Entry>, StorageError>,
+) -> Result<(), Violation> {
+    let found = read(storage, range.start, range.end, u64::MAX);
+    let what = format!("entries({}, {})", range.start, range.end);
+    expect(claim, &what, &found, right)
+}
+
+/// Checks that the log has no entries, and continues after `last`, whose term is `term`.
+fn expect_empty<S: Storage>(
+    claim: &'static str,
+    storage: &S,
+    last: Index,
+    term: Term,
+) -> Result<(), Violation> {
+    let bounds = (storage.first_index(), storage.last_index(), storage.term(last));
+    let right = (Ok(last.next()), Ok(last), Ok(term));
+    expect(claim, "reading the bounds", &bounds, &right)
+}
+
 fn starts_empty<S: Storage>(storage: &S) -> Result<(), Violation> {
     let claim = "an empty storage has first index 1, last index 0, and term 0 at 0";
-    let bounds = (
-        storage.first_index(),
-        storage.last_index(),
-        storage.term(Index(0)),
-    );
-    expect(
-        claim,
-        "reading the bounds",
-        &bounds,
-        &(Ok(Index(1)), Ok(Index(0)), Ok(Term(0))),
-    )?;
+    expect_empty(claim, storage, Index(0), Term(0))?;
+    let claim = "an empty storage has an empty state";
     let state = Ok((HardState::default(), ConfState::default()));
-    expect(
-        "an empty storage has an empty state",
-        "initial_state",
-        &storage.initial_state(),
-        &state,
-    )
+    expect(claim, "initial_state", &storage.initial_state(), &state)
 }
 
 fn limits<S: TestStorage>(mut storage: S) -> Result<(), Violation> {
@@ -190,28 +200,14 @@ fn limits<S: TestStorage>(mut storage: S) -> Result<(), Violation> {
     log.push(entry(6, 2, Payload::Normal(Bytes::new())));
     storage.append(&log);
     let claim = "what was appended is read, byte for byte";
-    expect(
-        claim,
-        "entries(1, 7)",
-        &read(&storage, 1, 7, u64::MAX),
-        &Ok(log.clone()),
-    )?;
+    expect_entries(claim, &storage, 1..7, &Ok(log.clone()))?;
     let claim = "a range holds low and not end";
-    expect(
-        claim,
-        "entries(2, 4)",
-        &read(&storage, 2, 4, u64::MAX),
-        &Ok(log[1..3].to_vec()),
-    )?;
+    expect_entries(claim, &storage, 2..4, &Ok(log[1..3].to_vec()))?;
     for (max_bytes, count) in [(0, 1), (9, 1), (10, 1), (19, 1), (20, 2), (39, 3), (40, 4)] {
         let claim = "at least one entry is read, then as many as fit max_bytes of payload";
         let what = format!("entries(1, 5) with max_bytes {max_bytes} and payloads of 10");
-        expect(
-            claim,
-            &what,
-            &read(&storage, 1, 5, max_bytes),
-            &Ok(log[..count].to_vec()),
-        )?;
+        let found = read(&storage, 1, 5, max_bytes);
+        expect(claim, &what, &found, &Ok(log[..count].to_vec()))?;
     }
     let mut found = vec![log[0].clone()];
     let result = storage.entries(Index(2), Index(4), u64::MAX, &mut found);
@@ -248,12 +244,7 @@ fn overwriting<S: TestStorage>(mut storage: S) -> Result<(), Violation> {
     expect(claim, "last_index", &storage.last_index(), &Ok(Index(3)))?;
     expect(claim, "term(3)", &storage.term(Index(3)), &Ok(Term(2)))?;
     let right = [entries(1, 2, 1), entries(3, 3, 2)].concat();
-    expect(
-        claim,
-        "entries(1, 4)",
-        &read(&storage, 1, 4, u64::MAX),
-        &Ok(right.clone()),
-    )?;
+    expect_entries(claim, &storage, 1..4, &Ok(right.clone()))?;
     let storage = storage.reopen();
     expect(
         claim,
@@ -282,12 +273,7 @@ fn compaction<S: TestStorage>(mut storage: S) -> Result<(), Violation> {
             &bounds,
             &(Ok(Index(4)), Ok(Index(5))),
         )?;
-        expect(
-            claim,
-            "entries(4, 6)",
-            &read(&storage, 4, 6, u64::MAX),
-            &Ok(entries(4, 5, 3)),
-        )?;
+        expect_entries(claim, &storage, 4..6, &Ok(entries(4, 5, 3)))?;
         let claim = "the term before the first entry is kept";
         expect(
             claim,
@@ -297,47 +283,19 @@ fn compaction<S: TestStorage>(mut storage: S) -> Result<(), Violation> {
         )?;
         let claim = "a compacted position is Compacted, with the first index";
         expect(claim, "term(2)", &storage.term(Index(2)), &Err(compacted(2)))?;
-        expect(
-            claim,
-            "entries(3, 5)",
-            &read(&storage, 3, 5, u64::MAX),
-            &Err(compacted(3)),
-        )?;
-        expect(
-            "the snapshot is kept",
-            "snapshot",
-            &storage.snapshot(),
-            &Ok(snapshot(3, 3, 2)),
-        )?;
+        expect_entries(claim, &storage, 3..5, &Err(compacted(3)))?;
+        let claim = "the snapshot is kept";
+        expect(claim, "snapshot", &storage.snapshot(), &Ok(snapshot(3, 3, 2)))?;
         let conf_state = storage.initial_state().map(|(_, conf_state)| conf_state);
         let right = Ok(snapshot(3, 3, 2).meta.conf_state);
-        expect(
-            "a restart finds the configuration",
-            "initial_state",
-            &conf_state,
-            &right,
-        )?;
+        let claim = "a restart finds the configuration";
+        expect(claim, "initial_state", &conf_state, &right)?;
     }
     storage.compact(snapshot(5, 3, 2));
     let claim = "a log that is compacted to its end is empty, and goes on there";
-    let bounds = (
-        storage.first_index(),
-        storage.last_index(),
-        storage.term(Index(5)),
-    );
-    expect(
-        claim,
-        "reading the bounds",
-        &bounds,
-        &(Ok(Index(6)), Ok(Index(5)), Ok(Term(3))),
-    )?;
+    expect_empty(claim, &storage, Index(5), Term(3))?;
     storage.append(&entries(6, 6, 4));
-    expect(
-        claim,
-        "entries(6, 7)",
-        &read(&storage, 6, 7, u64::MAX),
-        &Ok(entries(6, 6, 4)),
-    )
+    expect_entries(claim, &storage, 6..7, &Ok(entries(6, 6, 4)))
 }
 
 fn snapshots<S: TestStorage>(mut storage: S) -> Result<(), Violation> {
@@ -354,17 +312,7 @@ fn snapshots<S: TestStorage>(mut storage: S) -> Result<(), Violation> {
             storage = storage.reopen();
         }
         let claim = "a snapshot replaces the whole log";
-        let bounds = (
-            storage.first_index(),
-            storage.last_index(),
-            storage.term(Index(9)),
-        );
-        expect(
-            claim,
-            "reading the bounds",
-            &bounds,
-            &(Ok(Index(10)), Ok(Index(9)), Ok(Term(5))),
-        )?;
+        expect_empty(claim, &storage, Index(9), Term(5))?;
         expect(claim, "snapshot", &storage.snapshot(), &Ok(snapshot(9, 5, 3)))?;
         let claim = "hard state and configuration survive: the first as set, the second the snapshot's";
         let right = Ok((hard_state, snapshot(9, 5, 3).meta.conf_state));
@@ -372,12 +320,7 @@ fn snapshots<S: TestStorage>(mut storage: S) -> Result<(), Violation> {
     }
     storage.append(&entries(10, 11, 7));
     let claim = "the log continues after a snapshot";
-    expect(
-        claim,
-        "entries(10, 12)",
-        &read(&storage, 10, 12, u64::MAX),
-        &Ok(entries(10, 11, 7)),
-    )
+    expect_entries(claim, &storage, 10..12, &Ok(entries(10, 11, 7)))
 }
 
 /// Random changes, compared with [`MemStorage`] after each.

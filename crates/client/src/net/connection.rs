@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
@@ -130,7 +130,7 @@ impl Driver {
                 Ok(took || wrote || read)
             });
             match turn {
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
                     return Poll::Ready("the node closed it".to_owned());
                 }
                 Err(error) => return Poll::Ready(quorate_tls::explain(error).to_string()),
@@ -153,10 +153,7 @@ impl Driver {
                 Poll::Pending => break,
                 Poll::Ready(None) => self.commands = None,
                 Poll::Ready(Some(Message::Close)) => {
-                    return Err(io::Error::new(
-                        io::ErrorKind::TimedOut,
-                        "the node does not answer",
-                    ));
+                    return Err(io::Error::new(ErrorKind::TimedOut, "the node does not answer"));
                 }
                 // The caller has stopped waiting, and the command was not sent.
                 Poll::Ready(Some(Message::Send { reply, .. })) if reply.is_closed() => {}
@@ -180,7 +177,7 @@ impl Driver {
         while self.written < self.out.len() {
             match self.stream.as_mut().poll_write(cx, &self.out[self.written..])? {
                 Poll::Pending => return Ok(any),
-                Poll::Ready(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Poll::Ready(0) => return Err(ErrorKind::WriteZero.into()),
                 Poll::Ready(bytes) => self.written += bytes,
             }
             any = true;
@@ -207,7 +204,7 @@ impl Driver {
                 return Ok(any);
             }
             if free.filled().is_empty() {
-                return Err(io::ErrorKind::UnexpectedEof.into());
+                return Err(ErrorKind::UnexpectedEof.into());
             }
             self.filled += free.filled().len();
             any = true;
@@ -219,7 +216,7 @@ impl Driver {
 
     /// Decodes the replies in the buffer, and sends them to the callers.
     fn deliver_replies(&mut self) -> io::Result<()> {
-        let wrong = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
+        let wrong = |what: &str| io::Error::new(ErrorKind::InvalidData, what.to_owned());
         let mut at = 0;
         loop {
             let decoded = resp::decode(&self.input[at..self.filled]);

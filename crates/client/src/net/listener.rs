@@ -2,8 +2,9 @@
 //! the client. If the application is too slow, the node closes the connection.
 
 use std::collections::VecDeque;
+use std::fmt;
+use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
-use std::{fmt, io};
 
 use quorate_client_core::{AttemptEnd, Route};
 use quorate_resolver::SLOW;
@@ -110,7 +111,7 @@ impl Listener {
         loop {
             let decoded = resp::decode(&self.input[self.taken..]);
             if let Some((reply, bytes)) =
-                decoded.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?
+                decoded.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?
             {
                 self.taken += bytes;
                 return Ok(reply);
@@ -127,13 +128,10 @@ impl Listener {
             // moment to notice it.
             let until = until.max(Instant::now() + self.silence_max / 64);
             match timeout_at(until.into(), self.socket.read_buf(&mut self.input)).await {
-                Ok(Ok(0)) => return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the node closed it")),
+                Ok(Ok(0)) => return Err(io::Error::new(ErrorKind::UnexpectedEof, "the node closed it")),
                 Ok(read) => self.silence = read.map(|_| None)?,
                 Err(_) if has_asked => {
-                    return Err(io::Error::new(
-                        io::ErrorKind::TimedOut,
-                        "the node does not answer",
-                    ));
+                    return Err(io::Error::new(ErrorKind::TimedOut, "the node does not answer"));
                 }
                 Err(_) => {
                     self.silence = Some((Instant::now() + self.silence_max, true));

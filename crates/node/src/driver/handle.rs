@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
@@ -16,7 +16,7 @@ use quorate_transport::{FRAME_BYTES_MAX_DEFAULT, PeerConfig, Peers, SystemResolv
 use super::disk::DiskThread;
 use super::reactor::{Inbox, Published, Reactor, Request, Waiters};
 use super::stream::Queue;
-use super::{AppliedStream, Directory, Transport};
+use super::{AppliedStream, Directory, Transport, lock};
 use crate::durable::Durable;
 use crate::machine::Machine;
 use crate::{
@@ -110,7 +110,7 @@ impl Node {
         let queue = Arc::new(Queue::default());
         let published = Arc::new(Published::default());
         let disk = DiskThread::spawn(files, Arc::clone(&inbox)).map_err(system("starting a thread"))?;
-        *published.status.lock().unwrap_or_else(PoisonError::into_inner) = machine.status();
+        *lock(&published.status) = machine.status();
         let reactor = Reactor {
             machine,
             peers,
@@ -162,24 +162,14 @@ impl Handle {
     /// The term, and whether this member believes that it leads. Another one may lead in a later term already.
     #[must_use]
     pub fn state(&self) -> (Term, bool) {
-        let status = self
-            .member
-            .published
-            .status
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let status = lock(&self.member.published.status);
         (status.term, status.is_leader())
     }
 
     /// The member's status, as of the last iteration of its event loop.
     #[must_use]
     pub fn status(&self) -> Status {
-        self.member
-            .published
-            .status
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        lock(&self.member.published.status).clone()
     }
 
     /// Stores a snapshot of the application's state after command `index`, which the application must have taken from
@@ -285,12 +275,7 @@ impl Handle {
     /// The error that stopped the member. `None` while it runs, and after a normal shutdown.
     #[must_use]
     pub fn failure(&self) -> Option<Arc<FatalError>> {
-        self.member
-            .published
-            .failure
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        lock(&self.member.published.failure).clone()
     }
 
     /// Sends a request to the node's thread, and waits for the answer. `None` if the thread has ended.
@@ -304,7 +289,7 @@ impl Handle {
 impl Member {
     fn stop(&self) {
         self.inbox.push(Request::Stop);
-        let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut thread = lock(&self.thread);
         if let Some(thread) = thread.take() {
             // If the thread panicked, the panic has been printed.
             let _ = thread.join();

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::NodeId;
 
@@ -70,4 +71,9 @@ impl Directory {
             path: path.as_ref().to_owned(),
         }
     }
+}
+
+/// Locks a mutex and ignores poisoning: the application may still ask for the status after a thread has panicked.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

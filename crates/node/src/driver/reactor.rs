@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::SyncSender;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use quorate_storage::{Incarnation, StoreId};
 use quorate_transport::{Channel, PeerEvent, Peers};
 
 use super::disk::DiskThread;
+use super::lock;
 use super::stream::Queue;
 use crate::machine::{Effects, Machine, Reply, RequestId};
 use crate::{
@@ -51,7 +52,7 @@ impl Inbox {
 
     /// Adds a request. Drops it if the member has stopped.
     pub(super) fn push(&self, request: Request) {
-        let mut requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut requests = lock(&self.requests);
         let Some(requests) = requests.as_mut() else { return };
         requests.push(request);
         if requests.len() == 1 {
@@ -65,17 +66,13 @@ impl Inbox {
     }
 
     fn take(&self) -> Vec<Request> {
-        let mut requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut requests = lock(&self.requests);
         requests.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     /// Refuses further requests and drops the queued ones. Their callers see a closed channel, and return `Stopped`.
     fn close(&self) {
-        let closed = self
-            .requests
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let closed = lock(&self.requests).take();
         drop(closed);
     }
 }
@@ -125,12 +122,7 @@ impl Reactor {
         let ended = self.turns();
         if let Err(error) = ended {
             tracing::error!(%error, "the member stops");
-            let mut failure = self
-                .published
-                .failure
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
-            *failure = Some(Arc::new(error));
+            *lock(&self.published.failure) = Some(Arc::new(error));
         }
         let Self { inbox, queue, .. } = self;
         inbox.close();
@@ -244,15 +236,8 @@ impl Reactor {
         for write in writes {
             self.disk.write(write);
         }
-        {
-            // The status changes before items are delivered, so that the application finds a status that includes them.
-            let mut status = self
-                .published
-                .status
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
-            *status = self.machine.status();
-        }
+        // The status changes before items are delivered, so that the application finds a status that includes them.
+        *lock(&self.published.status) = self.machine.status();
         self.queue.push(applied);
         for (id, reply) in replies {
             self.waiters.answer(id, reply);

@@ -106,10 +106,8 @@ impl AppliedStream {
                     let left = until
                         .checked_duration_since(Instant::now())
                         .filter(|left| !left.is_zero())?;
-                    changed
-                        .wait_timeout(state, left)
-                        .unwrap_or_else(PoisonError::into_inner)
-                        .0
+                    let waited = changed.wait_timeout(state, left);
+                    waited.unwrap_or_else(PoisonError::into_inner).0
                 }
             };
         }

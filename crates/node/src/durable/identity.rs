@@ -26,7 +26,12 @@ const VERSION: u32 = 1;
 /// Bytes of [`header`].
 pub(super) const HEADER_BYTES: usize = 8 + 4 + 16 + 8 + 16;
 
-fn failed(name: &str) -> impl FnOnce(io::Error) -> OpenError {
+pub(super) fn damaged(file: &str, reason: impl Into<String>) -> OpenError {
+    let (file, reason) = (file.into(), reason.into());
+    OpenError::Damaged { file, reason }
+}
+
+pub(super) fn failed(name: &str) -> impl FnOnce(io::Error) -> OpenError {
     move |source| OpenError::Io {
         file: name.to_owned(),
         source,
@@ -50,15 +55,11 @@ pub(super) fn take_header(
     magic: &[u8; 8],
     version: u32,
 ) -> Result<Identity, OpenError> {
-    let damaged = |reason: String| OpenError::Damaged {
-        file: name.to_owned(),
-        reason,
-    };
     if bytes.len() < HEADER_BYTES {
-        return Err(damaged(format!("is only {} bytes long", bytes.len())));
+        return Err(damaged(name, format!("is only {} bytes long", bytes.len())));
     }
     if bytes[..8] != magic[..] {
-        return Err(damaged("does not begin with its magic number".into()));
+        return Err(damaged(name, "does not begin with its magic number"));
     }
     bytes.advance(8);
     let found = bytes.get_u32_le();
@@ -85,10 +86,7 @@ fn check_sum<'a>(name: &str, bytes: &'a [u8], magic: &[u8; 8]) -> Result<(Identi
         Some((body, sum)) if crc32c::crc32c(&bytes[..bytes.len() - 4]) == u32::from_le_bytes(*sum) => {
             Ok((identity, body))
         }
-        _ => Err(OpenError::Damaged {
-            file: name.to_owned(),
-            reason: "its checksum is wrong".into(),
-        }),
+        _ => Err(damaged(name, "its checksum is wrong")),
     }
 }
 
@@ -173,10 +171,7 @@ pub(super) fn read_bindings<D: Disk>(
         });
     }
     let mut bindings = BTreeMap::new();
-    let cut = |_| OpenError::Damaged {
-        file: BINDINGS.into(),
-        reason: "ends too early".into(),
-    };
+    let cut = |_| damaged(BINDINGS, "ends too early");
     for _ in 0..body.try_get_u32_le().map_err(cut)? {
         let store = StoreId(body.try_get_u64_le().map_err(cut)?);
         bindings.insert(store, Incarnation(body.try_get_u128_le().map_err(cut)?));

@@ -96,10 +96,7 @@ impl<D: Disk + Clone> Durable<D> {
         for note in &recovered.notes {
             tracing::warn!(note, "found when opening the Raft log");
         }
-        let damaged = |reason: String| OpenError::Damaged {
-            file: "the Raft log".into(),
-            reason,
-        };
+        let damaged = |reason: String| identity::damaged("the Raft log", reason);
         let shard = recovered.shards.remove(&LOG);
         if recovered.unlisted_quarantined || shard.as_ref().is_some_and(|shard| shard.quarantined) {
             // The member may have forgotten a vote or an entry that it acknowledged (P3).
@@ -122,10 +119,7 @@ impl<D: Disk + Clone> Durable<D> {
         shard: RecoveredShard,
         snapshot: Option<Snapshot>,
     ) -> Result<Restored, OpenError> {
-        let damaged = |file: &str, reason: String| OpenError::Damaged {
-            file: file.into(),
-            reason,
-        };
+        let damaged = |file: &str, reason: String| identity::damaged(file, reason);
         let RecoveredShard {
             mut hard_state,
             mut base,
@@ -265,10 +259,7 @@ fn format<D: Disk + Clone>(
             },
             data: body.encode(),
         };
-        snapshot::write(disk, identity, &first).map_err(|source| OpenError::Io {
-            file: snapshot::NAME.into(),
-            source,
-        })?;
+        snapshot::write(disk, identity, &first).map_err(identity::failed(snapshot::NAME))?;
         // The next opening resets the log to this snapshot, as after an interrupted installation.
     }
     // Creates the log's files, which must have the same identity from their first byte on.

@@ -36,17 +36,10 @@ pub(super) fn write<D: Disk>(disk: &D, own: Identity, snapshot: &Snapshot) -> io
 
 /// Reads the newest snapshot, if there is one.
 pub(super) fn read<D: Disk>(disk: &D, own: Identity) -> Result<Option<Snapshot>, OpenError> {
-    let Some(bytes) = file::read(disk, NAME).map_err(|source| OpenError::Io {
-        file: NAME.into(),
-        source,
-    })?
-    else {
+    let Some(bytes) = file::read(disk, NAME).map_err(identity::failed(NAME))? else {
         return Ok(None);
     };
-    let damaged = |reason: &str| OpenError::Damaged {
-        file: NAME.into(),
-        reason: reason.into(),
-    };
+    let damaged = |reason: &str| identity::damaged(NAME, reason);
     let mut rest = &bytes[..];
     let found = identity::take_header(NAME, &mut rest, MAGIC, VERSION)?;
     if bytes.len() < HEADER_BYTES

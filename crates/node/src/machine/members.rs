@@ -283,10 +283,8 @@ impl Machine {
     pub(super) fn tick_members(&mut self) {
         let now_us = self.now_us;
         if let Some(change) = self.members.change.take_if(|change| change.deadline_us <= now_us) {
-            let error = ChangeError::Unknown("it was not in effect in time");
-            self.effects
-                .replies
-                .push((change.request, Reply::Change(Err(error))));
+            let reply = Reply::Change(Err(ChangeError::Unknown("it was not in effect in time")));
+            self.effects.replies.push((change.request, reply));
         }
     }
 
@@ -308,10 +306,8 @@ impl Machine {
         self.effects.applied.push(Applied::Removed);
         self.delivered_count += 1;
         if let Some(change) = self.members.change.take() {
-            let error = ChangeError::Unknown("the member was removed");
-            self.effects
-                .replies
-                .push((change.request, Reply::Change(Err(error))));
+            let reply = Reply::Change(Err(ChangeError::Unknown("the member was removed")));
+            self.effects.replies.push((change.request, reply));
         }
         if let Some(transfer) = self.members.transfer.take() {
             let reply = Reply::Transfer(Err(TransferError::NotLeader { hint: None }));

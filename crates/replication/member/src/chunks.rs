@@ -40,14 +40,14 @@ impl<P: Clone> Chunks<P> {
         (!self.is_last_sent).then_some((self.next, &self.position))
     }
 
-    /// Records that the next chunk was sent. `behind` is where the following chunk begins, or `None` after the last.
-    pub fn sent(&mut self, behind: Option<P>, now: u64) {
+    /// Records that the next chunk was sent. `following` is where the following chunk begins, or `None` after the last.
+    pub fn sent(&mut self, following: Option<P>, now: u64) {
         if self.in_flight.is_empty() {
             self.progress_at = now; // the sender may have waited for its turn
         }
         self.in_flight.push_back(self.position.clone());
-        match behind {
-            Some(behind) => self.position = behind,
+        match following {
+            Some(following) => self.position = following,
             None => self.is_last_sent = true,
         }
         self.next += 1;
@@ -88,17 +88,17 @@ impl<P: Clone> Chunks<P> {
         self.is_last_sent && self.in_flight.is_empty()
     }
 
-    /// Whether chunks in flight may be lost: none was sent for `patience`.
+    /// Whether chunks in flight may be lost: none was sent for `timeout`.
     #[must_use]
-    pub fn may_be_lost(&self, patience: u64, now: u64) -> bool {
-        !self.in_flight.is_empty() && now >= self.sent_at.saturating_add(patience)
+    pub fn may_be_lost(&self, timeout: u64, now: u64) -> bool {
+        !self.in_flight.is_empty() && now >= self.sent_at.saturating_add(timeout)
     }
 
-    /// Whether the receiver has acknowledged nothing for `patience`, though chunks are in flight.
+    /// Whether the receiver has acknowledged nothing for `timeout`, though chunks are in flight.
     #[must_use]
-    pub fn is_stalled(&self, patience: u64, now: u64) -> bool {
+    pub fn is_stalled(&self, timeout: u64, now: u64) -> bool {
         let has_to_send = self.in_flight.is_empty() && !self.is_last_sent;
-        !has_to_send && now >= self.progress_at.saturating_add(patience)
+        !has_to_send && now >= self.progress_at.saturating_add(timeout)
     }
 }
 
@@ -109,7 +109,7 @@ mod tests {
     /// Sends one chunk of ten bytes, of a hundred in all. Returns its number and where it begins.
     fn send(chunks: &mut Chunks<usize>, now: u64) -> Option<(u32, usize)> {
         let (number, begin) = chunks.next().map(|(number, begin)| (number, *begin))?;
-        chunks.sent(Some(begin + 10).filter(|behind| *behind < 100), now);
+        chunks.sent(Some(begin + 10).filter(|following| *following < 100), now);
         Some((number, begin))
     }
 

@@ -72,7 +72,7 @@ wire! {
     /// A key with its value, or with some elements of a large collection.
     #[derive(Clone, PartialEq, Debug)]
     pub struct Record {
-        /// The database, by the number under which the cluster stores it.
+        /// The database, by the cluster's own number. Clients in single mode see other numbers.
         pub database: u8,
         /// The key.
         pub key: Bytes,

@@ -136,7 +136,7 @@ wire! {
     /// A key that is often used.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct HotKey {
-        /// The key's database, by the number under which the cluster stores it.
+        /// The key's database, by the cluster's own number. Clients in single mode see other numbers.
         pub database: u8,
         /// SipHash-1-3 of the whole key, under a key of zeros.
         pub digest: u64,

@@ -65,8 +65,8 @@ impl<'a> PlainSet<'a> {
         let (key_bytes, value_bytes) = (u16::from_le_bytes([a, b]), u16::from_le_bytes([c, d]));
         let mut expiry = None;
         if value_bytes & HAS_DEADLINE != 0 {
-            let (at_ms, behind) = rest.split_first_chunk()?;
-            (expiry, rest) = (Some(Expiry::At(i64::from_le_bytes(*at_ms))), behind);
+            let (at_ms, after) = rest.split_first_chunk()?;
+            (expiry, rest) = (Some(Expiry::At(i64::from_le_bytes(*at_ms))), after);
         }
         let (key, rest) = rest.split_at_checked(key_bytes.into())?;
         let (value, rest) = rest.split_at_checked((value_bytes & !HAS_DEADLINE).into())?;

@@ -131,18 +131,7 @@ mod tests {
     }
 
     fn hello(identity: Identity, target: u64) -> Hello {
-        Hello {
-            identity,
-            process: 1,
-            target: StoreId(target),
-            channel: Channel::Raft,
-            client_address: String::new(),
-            http_address: String::new(),
-            peer_address: String::new(),
-            settings: String::new(),
-            workers: 1,
-            worker_link: 0,
-        }
+        Hello::bare(identity, 1, StoreId(target))
     }
 
     #[test]

@@ -196,6 +196,22 @@ impl Greeting {
 }
 
 impl Hello {
+    /// A hello on the Raft channel, without addresses, settings or worker links.
+    pub(crate) fn bare(identity: Identity, process: u64, target: StoreId) -> Self {
+        Self {
+            identity,
+            process,
+            target,
+            channel: Channel::Raft,
+            client_address: String::new(),
+            http_address: String::new(),
+            peer_address: String::new(),
+            settings: String::new(),
+            workers: 1,
+            worker_link: 0,
+        }
+    }
+
     fn encode(&self, out: &mut Vec<u8>) {
         put_identity(out, self.identity);
         out.put_u64_le(self.process);

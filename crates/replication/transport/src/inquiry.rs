@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use quorate_storage::{ClusterId, Identity, Incarnation, StoreId};
 use quorate_tls::{PeerTls, Stream};
 
-use crate::Channel;
 use crate::greeting::{Greeting, GreetingBody, Hello, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
 
 /// The incarnation of a store that is not formatted yet. No real incarnation has this value.
@@ -26,34 +25,20 @@ pub enum Inquiry {
     Refused(String),
 }
 
-/// Asks the store `target`, at one of `addresses`, whether it knows store `own` of `cluster`. Blocks for `patience` at
-/// most.
+/// Asks the store `target`, at one of `addresses`, whether it knows store `own` of `cluster`. Blocks for `timeout` at
+/// most. Uses TLS if `tls` is given.
 ///
 /// # Errors
 /// The peer gave no answer that can be understood.
-pub fn inquire(
-    addresses: &[SocketAddr],
-    cluster: ClusterId,
-    own: StoreId,
-    target: StoreId,
-    patience: Duration,
-) -> io::Result<Inquiry> {
-    inquire_with(None, addresses, cluster, own, target, patience)
-}
-
-/// Like [`inquire`], optionally with TLS.
-///
-/// # Errors
-/// As for [`inquire`].
 pub fn inquire_with(
     tls: Option<&PeerTls>,
     addresses: &[SocketAddr],
     cluster: ClusterId,
     own: StoreId,
     target: StoreId,
-    patience: Duration,
+    timeout: Duration,
 ) -> io::Result<Inquiry> {
-    let until = Instant::now() + patience;
+    let until = Instant::now() + timeout;
     let left = || match until.saturating_duration_since(Instant::now()) {
         Duration::ZERO => Err(io::Error::from(ErrorKind::TimedOut)),
         left => Ok(left),
@@ -66,22 +51,12 @@ pub fn inquire_with(
         }
     }
     let mut stream = Stream::dialed(stream?, tls.map(PeerTls::dial).transpose()?);
-    let hello = Hello {
-        identity: Identity {
-            cluster,
-            store: own,
-            incarnation: UNFORMATTED,
-        },
-        process: 0,
-        target,
-        channel: Channel::Raft,
-        client_address: String::new(),
-        http_address: String::new(),
-        peer_address: String::new(),
-        settings: String::new(),
-        workers: 1,
-        worker_link: 0,
+    let identity = Identity {
+        cluster,
+        store: own,
+        incarnation: UNFORMATTED,
     };
+    let hello = Hello::bare(identity, 0, target);
     let mut bytes = vec![];
     let greeting = Greeting {
         versions: (PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX),

@@ -46,7 +46,7 @@ mod worker_links;
 pub use api::{Channel, FRAME_BYTES_MAX_DEFAULT, PeerCodec, PeerConfig, PeerEvent, PeerStats};
 pub use circuits::{Circuits, DirectLinks};
 pub use greeting::{PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN};
-pub use inquiry::{Inquiry, inquire, inquire_with};
+pub use inquiry::{Inquiry, inquire_with};
 pub use order::Order;
 pub use peers::Peers;
 pub use resolve::{Resolve, SystemResolver};

@@ -32,17 +32,17 @@ impl WorkerLink {
         self.number
     }
 
-    fn event(&self, link: u64, what: Result<PeerMessage, String>) -> WorkerLinkEvent {
+    fn event(&self, id: u64, what: Result<PeerMessage, String>) -> WorkerLinkEvent {
         WorkerLinkEvent {
             store: self.store,
-            link,
+            link: id,
             number: self.number,
             what,
         }
     }
 
     /// Reads until the socket is empty, or up to `READ_BYTES_MAX`.
-    fn read(&mut self, link: u64, is_ending: bool, context: &mut Context) -> Result<(), Close> {
+    fn read(&mut self, id: u64, is_ending: bool, context: &mut Context) -> Result<(), Close> {
         let (store, number, mut total) = (self.store, self.number, 0);
         loop {
             let end = self.connection.read(self.frame_bytes_max, &mut context.stats)?;
@@ -51,7 +51,7 @@ impl WorkerLink {
                 .take_messages(self.frame_bytes_max, &mut context.stats, |message| {
                     context.events.push(WorkerLinkEvent {
                         store,
-                        link,
+                        link: id,
                         number,
                         what: Ok(message),
                     });
@@ -80,8 +80,8 @@ impl WorkerLink {
             .write(&context.registry, context.now_us, &mut context.stats)?)
     }
 
-    fn work(&mut self, link: u64, event: &Event, context: &mut Context) -> Result<(), Close> {
-        self.read(link, event.is_read_closed() || event.is_error(), context)?;
+    fn work(&mut self, id: u64, event: &Event, context: &mut Context) -> Result<(), Close> {
+        self.read(id, event.is_read_closed() || event.is_error(), context)?;
         if event.is_writable() {
             self.connection.unblock()?;
             self.write(context)?;
@@ -123,9 +123,9 @@ struct Context {
 
 impl Context {
     /// Reports a failure. Returns whether the worker link stays.
-    fn survives(&mut self, link: u64, worker_link: &WorkerLink, result: Result<(), Close>) -> bool {
+    fn survives(&mut self, id: u64, link: &WorkerLink, result: Result<(), Close>) -> bool {
         let Err(reason) = result else { return true };
-        self.events.push(worker_link.event(link, Err(reason.to_string())));
+        self.events.push(link.event(id, Err(reason.to_string())));
         false
     }
 }
@@ -147,20 +147,15 @@ impl WorkerLinks {
         }
     }
 
-    /// Takes over a worker link, replacing any earlier one. `link` is the caller's number for the channel that it was
+    /// Takes over a worker link, replacing any earlier one. `id` is the caller's number for the channel that it was
     /// opened with.
-    pub fn adopt(&mut self, mut worker_link: WorkerLink, link: u64, now_us: u64) {
-        let (place, token) = ((worker_link.store, worker_link.number), Token(self.next_token));
+    pub fn adopt(&mut self, mut link: WorkerLink, id: u64, now_us: u64) {
+        let (place, token) = ((link.store, link.number), Token(self.next_token));
         self.next_token += 1;
         self.all.remove(&place);
-        let result = worker_link
-            .connection
-            .register(&self.context.registry, token, now_us);
-        if self
-            .context
-            .survives(link, &worker_link, result.map_err(Close::from))
-        {
-            self.all.insert(place, (link, worker_link));
+        let result = link.connection.register(&self.context.registry, token, now_us);
+        if self.context.survives(id, &link, result.map_err(Close::from)) {
+            self.all.insert(place, (id, link));
         }
     }
 
@@ -168,12 +163,12 @@ impl WorkerLinks {
     pub fn on_event(&mut self, event: &Event, now_us: u64) {
         let context = &mut self.context;
         context.now_us = now_us;
-        self.all.retain(|_, (link, worker_link)| {
-            if worker_link.connection.token != event.token() {
+        self.all.retain(|_, (id, link)| {
+            if link.connection.token != event.token() {
                 return true;
             }
-            let result = worker_link.work(*link, event, context);
-            context.survives(*link, worker_link, result)
+            let result = link.work(*id, event, context);
+            context.survives(*id, link, result)
         });
     }
 
@@ -184,13 +179,13 @@ impl WorkerLinks {
         let context = &mut self.context;
         context.now_us = now_us;
         self.all
-            .retain(|(store, _), (link, _)| current(*store) == Some(*link));
-        self.all.retain(|_, (link, worker_link)| {
-            let result = worker_link
+            .retain(|(store, _), (id, _)| current(*store) == Some(*id));
+        self.all.retain(|_, (id, link)| {
+            let result = link
                 .connection
                 .keep_alive(now_us, was_paused)
-                .and_then(|()| worker_link.write(context));
-            context.survives(*link, worker_link, result)
+                .and_then(|()| link.write(context));
+            context.survives(*id, link, result)
         });
     }
 
@@ -198,18 +193,18 @@ impl WorkerLinks {
     /// link are dropped.
     pub fn send(&mut self, number: usize, messages: impl Iterator<Item = (StoreId, PeerMessage)>) {
         for (to, message) in messages {
-            if let Some((_, worker_link)) = self.all.get_mut(&(to, number))
-                && !worker_link.connection.overflowed
+            if let Some((_, link)) = self.all.get_mut(&(to, number))
+                && !link.connection.overflowed
             {
-                if let Err(too_long) = worker_link.connection.push(worker_link.frame_bytes_max, &message) {
+                if let Err(too_long) = link.connection.push(link.frame_bytes_max, &message) {
                     tracing::error!(%to, bytes = too_long.0, "message too long for a frame, dropped");
                 }
-                worker_link.connection.overflowed = worker_link.connection.pending() > PENDING_BYTES_MAX;
+                link.connection.overflowed = link.connection.pending() > PENDING_BYTES_MAX;
             }
         }
-        self.all.retain(|_, (link, worker_link)| {
-            let result = worker_link.write(&mut self.context);
-            self.context.survives(*link, worker_link, result)
+        self.all.retain(|_, (id, link)| {
+            let result = link.write(&mut self.context);
+            self.context.survives(*id, link, result)
         });
     }
 
@@ -229,7 +224,7 @@ impl WorkerLinks {
     pub fn free_buffers(&mut self) {
         self.all
             .values_mut()
-            .for_each(|(_, worker_link)| worker_link.connection.free_buffers());
+            .for_each(|(_, link)| link.connection.free_buffers());
         self.context.events.shrink_to_fit();
     }
 }

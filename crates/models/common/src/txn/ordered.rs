@@ -30,9 +30,9 @@ impl Ordered {
         if let Some((_, end)) = self.deleted_ranges.range_mut::<Bytes, _>(..=key).next_back()
             && *key < *end
         {
-            let (behind, end) = ([&key[..], &[0]].concat(), std::mem::replace(end, key.clone()));
-            if behind < end {
-                self.deleted_ranges.insert(behind.into(), end);
+            let (after, end) = ([&key[..], &[0]].concat(), std::mem::replace(end, key.clone()));
+            if after < end {
+                self.deleted_ranges.insert(after.into(), end);
             }
         }
     }

@@ -100,14 +100,11 @@ fn dbsize(keys: &mut Keys<'_, '_>, _args: &Args<'_>, reply: &mut ReplyWriter) ->
 
 fn all_keys(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let pattern = Some(args.get(1)?.clone()).filter(|pattern| pattern != "*");
-    let (None, found, _) = page(
-        keys,
-        &ScanIn {
-            pattern,
-            ..everything()
-        },
-    )?
-    else {
+    let asked = ScanIn {
+        pattern,
+        ..everything()
+    };
+    let (None, found, _) = page(keys, &asked)? else {
         return Err(TOO_MANY.into());
     };
     put_keys(reply, &found);

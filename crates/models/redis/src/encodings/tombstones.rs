@@ -7,7 +7,7 @@ use quorate_storage::engine::EngineError;
 use crate::collections::stream::Stream;
 use crate::collections::{Collection, Hash, Members, Rows, Set, SortedSet};
 use crate::keys::Keys;
-use crate::layout::{Kind, Stored, generation_places, slot_of};
+use crate::layout::{Kind, Stored, generation_offsets, slot_of};
 
 pub(super) fn is_old(stored: &Stored) -> bool {
     heads_of(stored).any(|head| match stored.kind {
@@ -47,5 +47,5 @@ fn change<T: Collection>(
 
 /// For each large part of a value, the payload from that part's header on.
 fn heads_of(stored: &Stored) -> impl Iterator<Item = Bytes> {
-    generation_places(stored).map(|(at, _)| stored.payload.slice(at - 1..))
+    generation_offsets(stored).map(|(at, _)| stored.payload.slice(at - 1..))
 }

@@ -35,15 +35,15 @@ pub fn database_sweep(
     let due_from = earliest
         .filter(|(entry, _)| *entry < end)
         .map(|(entry, _)| entry.slice(HEADER_BYTES..));
-    let mut buried = Vec::new();
+    let mut garbage = Vec::new();
     for (mark, _) in marks.first_marks(view, range_of(unsharded::GARBAGE, space))? {
-        buried.push(unsharded::garbage_generation(&mark).ok_or_else(|| malformed("buried generation"))?);
+        garbage.push(unsharded::garbage_generation(&mark).ok_or_else(|| malformed("garbage marker"))?);
     }
-    let has_work = due_from.is_some() || !buried.is_empty();
+    let has_work = due_from.is_some() || !garbage.is_empty();
     Ok(has_work.then_some(Op::SweepDatabases {
         until_ms,
         due_from,
-        buried,
+        buried: garbage,
     }))
 }
 
@@ -87,10 +87,10 @@ pub(crate) fn sweep_due(keys: &mut Keys<'_, '_>, from: &[u8], until_ms: u64) -> 
 
 /// Removes a bounded number of rows of the given generations (the numbers under which databases are stored), if these
 /// are marked as garbage. Returns how many.
-pub(crate) fn sweep_garbage(keys: &mut Keys<'_, '_>, buried: &[u64]) -> Result<usize, EngineError> {
+pub(crate) fn sweep_garbage(keys: &mut Keys<'_, '_>, garbage: &[u64]) -> Result<usize, EngineError> {
     let (space, txn) = (keys.generations.space(), &mut *keys.txn);
     let mut removed = 0;
-    for generation in buried.iter().copied() {
+    for generation in garbage.iter().copied() {
         if removed == ROWS_SWEPT {
             break;
         }

@@ -29,7 +29,7 @@ pub fn element_sweeps(
     marks: &mut SweepCursor,
 ) -> Result<Vec<Op>, EngineError> {
     let sweep_of = |(mark, _): Pair| {
-        let (slot, generation) = split_garbage_key(&mark).ok_or_else(|| malformed("buried collection"))?;
+        let (slot, generation) = split_garbage_key(&mark).ok_or_else(|| malformed("garbage marker"))?;
         Ok(Op::SweepElements { slot, generation })
     };
     let marks = marks.first_marks(view, own_range(&spaces, GARBAGE))?;

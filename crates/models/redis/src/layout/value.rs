@@ -245,11 +245,11 @@ pub(crate) fn type_and_payload(value: &[u8]) -> Option<&[u8]> {
 
 /// The generations (unique numbers in row keys) under which a value has rows. Only a hash with deadlines can have two.
 pub(crate) fn generations_of(stored: &Stored) -> impl Iterator<Item = u64> {
-    generation_places(stored).map(|(_, generation)| generation)
+    generation_offsets(stored).map(|(_, generation)| generation)
 }
 
 /// Like [`generations_of`], with the offset of each generation in the payload.
-pub(crate) fn generation_places(stored: &Stored) -> impl Iterator<Item = (usize, u64)> {
+pub(crate) fn generation_offsets(stored: &Stored) -> impl Iterator<Item = (usize, u64)> {
     let parts: [&[u8]; 2] = match stored.kind {
         Kind::String if !stored.is_chunked => [&[], &[]],
         _ => FieldTimes::split(&stored.payload).map_or([&stored.payload[..], &[]], |(_, parts)| parts),
@@ -327,7 +327,7 @@ mod tests {
 
     #[test]
     fn a_key_is_gone_at_its_deadline() {
-        let stored = Stored {
+        let mut stored = Stored {
             deadline_ms: Some(10),
             clock: Clock::Shard,
             kind: Kind::String,
@@ -335,15 +335,7 @@ mod tests {
             payload: Bytes::new(),
         };
         assert!(!stored.is_expired(9) && stored.is_expired(10));
-        assert!(
-            !Stored {
-                deadline_ms: None,
-                clock: Clock::Shard,
-                kind: Kind::String,
-                is_chunked: false,
-                payload: Bytes::new()
-            }
-            .is_expired(u64::MAX)
-        );
+        stored.deadline_ms = None;
+        assert!(!stored.is_expired(u64::MAX));
     }
 }

@@ -9,7 +9,7 @@ use quorate_storage::engine::{EngineError, Pair};
 use crate::collections::{Collection as _, FIELD_DEADLINE_MS_MAX, Hash};
 use crate::error::Stop;
 use crate::keys::Keys;
-use crate::layout::{Clock, Location, Stored, generation_places, slot_of};
+use crate::layout::{Clock, Location, Stored, generation_offsets, slot_of};
 use crate::txn::Order;
 
 impl Keys<'_, '_> {
@@ -46,7 +46,7 @@ impl Keys<'_, '_> {
             return Ok(copy);
         }
         // Copy the rows of each generation under a new one, and write that into the payload at offset `at`.
-        for (at, old) in generation_places(stored) {
+        for (at, old) in generation_offsets(stored) {
             let [start, end] =
                 [old, old + 1].map(|generation| location.element_key(slot_of(from), generation, &[]));
             let rows: Vec<Pair> = self

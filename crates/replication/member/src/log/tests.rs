@@ -15,14 +15,14 @@ fn entries(positions: &[(u64, u64)]) -> Vec<Entry> {
     positions.iter().map(entry).collect()
 }
 
+fn log_of(entries: Vec<Entry>) -> Log {
+    let base = (Index(0), Term(0));
+    Log::new(HardState::default(), SnapshotMeta::default(), base, entries)
+}
+
 /// Entries 4 and 5 after a base at 3, as after log GC.
 fn log() -> Log {
-    let mut log = Log::new(
-        HardState::default(),
-        SnapshotMeta::default(),
-        (Index(0), Term(0)),
-        entries(&[(1, 1), (2, 2), (3, 3), (4, 4), (5, 5)]),
-    );
+    let mut log = log_of(entries(&[(1, 1), (2, 2), (3, 3), (4, 4), (5, 5)]));
     assert_eq!(log.compact(Index(3)), (Index(3), Term(3)));
     log
 }
@@ -126,12 +126,7 @@ fn ps_04_an_append_below_the_base_is_refused() {
 #[test]
 fn ps_05_log_gc_removes_what_it_should_and_no_more() {
     let all: Vec<(u64, u64)> = (1..=100).map(|index| (index, 1)).collect();
-    let mut log = Log::new(
-        HardState::default(),
-        SnapshotMeta::default(),
-        (Index(0), Term(0)),
-        entries(&all),
-    );
+    let mut log = log_of(entries(&all));
     for (to, removed) in [(10, 10), (50, 40), (50, 0), (60, 10)] {
         let before = (log.len(), log.bytes());
         let gone: u64 = entries(&all[(log.base().0.0 as usize)..to])
@@ -225,12 +220,7 @@ impl Driven {
 #[test]
 fn the_cores_suite_for_storages_passes() {
     let open = || Driven {
-        log: Log::new(
-            HardState::default(),
-            SnapshotMeta::default(),
-            (Index(0), Term(0)),
-            Vec::new(),
-        ),
+        log: log_of(Vec::new()),
         hard_state: HardState::default(),
         data: Bytes::new(),
     };

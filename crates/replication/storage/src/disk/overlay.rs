@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -64,7 +64,7 @@ impl OverlayDisk {
 
     fn file(&self, name: &str) -> io::Result<OverlayFile> {
         let files = lock(&self.files);
-        let file = files.get(name).ok_or(io::ErrorKind::NotFound)?;
+        let file = files.get(name).ok_or(ErrorKind::NotFound)?;
         Ok(Arc::clone(file))
     }
 }
@@ -86,7 +86,7 @@ impl Overlaid {
     fn check_range(&self, offset: u64, bytes: usize) -> io::Result<()> {
         match offset.checked_add(bytes as u64) {
             Some(end) if end <= self.bytes => Ok(()),
-            _ => Err(io::ErrorKind::UnexpectedEof.into()),
+            _ => Err(ErrorKind::UnexpectedEof.into()),
         }
     }
 }
@@ -121,7 +121,7 @@ impl Disk for OverlayDisk {
     fn create(&self, name: &str, len: u64) -> io::Result<OverlayFile> {
         let mut files = lock(&self.files);
         if files.contains_key(name) {
-            return Err(io::ErrorKind::AlreadyExists.into());
+            return Err(ErrorKind::AlreadyExists.into());
         }
         let file = Arc::new(Mutex::new(Overlaid {
             bytes: len,
@@ -157,7 +157,7 @@ impl Disk for OverlayDisk {
         let mut file = lock(file);
         let end = offset
             .checked_add(buf.len() as u64)
-            .ok_or(io::ErrorKind::InvalidInput)?;
+            .ok_or(ErrorKind::InvalidInput)?;
         let mut rest = buf;
         for (number, range) in pages(offset, buf.len()) {
             let (piece, others) = rest.split_at(range.len());
@@ -180,7 +180,7 @@ impl Disk for OverlayDisk {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut files = lock(&self.files);
-        let file = files.remove(from).ok_or(io::ErrorKind::NotFound)?;
+        let file = files.remove(from).ok_or(ErrorKind::NotFound)?;
         files.insert(to.to_owned(), file);
         Ok(())
     }
@@ -190,7 +190,7 @@ impl Disk for OverlayDisk {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        lock(&self.files).remove(name).ok_or(io::ErrorKind::NotFound)?;
+        lock(&self.files).remove(name).ok_or(ErrorKind::NotFound)?;
         Ok(())
     }
 }
@@ -226,17 +226,14 @@ mod tests {
         disk.read_at(&file, 4_050, &mut odd).unwrap();
         assert_eq!(odd, expected[4_050..4_127]);
         let beyond = disk.read_at(&file, 19_990, &mut [0; 11]).unwrap_err();
-        assert_eq!(beyond.kind(), io::ErrorKind::UnexpectedEof);
+        assert_eq!(beyond.kind(), ErrorKind::UnexpectedEof);
 
         disk.create("b", 3).unwrap();
-        assert_eq!(
-            disk.create("b", 3).unwrap_err().kind(),
-            io::ErrorKind::AlreadyExists
-        );
+        assert_eq!(disk.create("b", 3).unwrap_err().kind(), ErrorKind::AlreadyExists);
         disk.rename("a", "c").unwrap();
         disk.remove("b").unwrap();
         assert_eq!(disk.list().unwrap(), ["c"]);
-        assert_eq!(disk.open("a").unwrap_err().kind(), io::ErrorKind::NotFound);
+        assert_eq!(disk.open("a").unwrap_err().kind(), ErrorKind::NotFound);
 
         assert!(std::fs::read(dir.join("a")).unwrap() == content);
         assert_eq!(std::fs::read_dir(&dir).unwrap().count(), 1);

@@ -9,7 +9,7 @@
 //! them, and a power loss may keep or lose them. All randomness comes from the given seeds.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_random::SplitMix64;
@@ -46,8 +46,8 @@ pub enum Fault {
 impl Fault {
     fn error(self) -> io::Error {
         match self {
-            Fault::NoSpace => io::Error::new(io::ErrorKind::StorageFull, "no space left (injected)"),
-            Fault::NoQuota => io::Error::new(io::ErrorKind::QuotaExceeded, "quota exceeded (injected)"),
+            Fault::NoSpace => io::Error::new(ErrorKind::StorageFull, "no space left (injected)"),
+            Fault::NoQuota => io::Error::new(ErrorKind::QuotaExceeded, "quota exceeded (injected)"),
             Fault::Device => io::Error::other("input/output error (injected)"),
         }
     }
@@ -250,35 +250,13 @@ impl SimDisk {
     /// The files and contents that would survive any power loss.
     pub fn durable(&self) -> BTreeMap<String, Vec<u8>> {
         let inner = self.lock();
-        let content = |id: &u64| {
-            inner
-                .files
-                .get(id)
-                .map(|file| file.durable.clone())
-                .unwrap_or_default()
-        };
-        inner
-            .durable_names
-            .iter()
-            .map(|(name, id)| (name.clone(), content(id)))
-            .collect()
+        inner.contents(&inner.durable_names, |file| &file.durable)
     }
 
     /// The names and the content that the process sees.
     pub fn visible(&self) -> BTreeMap<String, Vec<u8>> {
         let inner = self.lock();
-        let content = |id: &u64| {
-            inner
-                .files
-                .get(id)
-                .map(|file| file.cache.clone())
-                .unwrap_or_default()
-        };
-        inner
-            .names
-            .iter()
-            .map(|(name, id)| (name.clone(), content(id)))
-            .collect()
+        inner.contents(&inner.names, |file| &file.cache)
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -288,6 +266,18 @@ impl SimDisk {
 }
 
 impl Inner {
+    fn contents(
+        &self,
+        names: &BTreeMap<String, u64>,
+        of: fn(&FileState) -> &Vec<u8>,
+    ) -> BTreeMap<String, Vec<u8>> {
+        let content = |id: &u64| self.files.get(id).map(of).cloned().unwrap_or_default();
+        names
+            .iter()
+            .map(|(name, id)| (name.clone(), content(id)))
+            .collect()
+    }
+
     fn restart(&mut self) {
         self.life += 1;
         self.down = false;
@@ -333,7 +323,7 @@ impl Inner {
         }
         self.files
             .get_mut(&file.id)
-            .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "no such file"))
+            .ok_or_else(|| io::Error::new(ErrorKind::NotFound, "no such file"))
     }
 
     /// Applies a directory operation. If the process dies during it, it happens with probability one half.
@@ -346,7 +336,7 @@ impl Inner {
     }
 
     fn existing(&self, name: &str) -> io::Result<u64> {
-        let missing = || io::Error::new(io::ErrorKind::NotFound, format!("{name}: no such file"));
+        let missing = || io::Error::new(ErrorKind::NotFound, format!("{name}: no such file"));
         self.names.get(name).copied().ok_or_else(missing)
     }
 }
@@ -467,7 +457,7 @@ impl Disk for SimDisk {
         inner.counts.creates += 1;
         if inner.names.contains_key(name) {
             return Err(io::Error::new(
-                io::ErrorKind::AlreadyExists,
+                ErrorKind::AlreadyExists,
                 format!("{name}: exists"),
             ));
         }
@@ -527,7 +517,7 @@ impl Disk for SimDisk {
             .file(file)?
             .cache
             .get(start..start.saturating_add(buf.len()));
-        buf.copy_from_slice(content.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?);
+        buf.copy_from_slice(content.ok_or_else(|| io::Error::from(ErrorKind::UnexpectedEof))?);
         Ok(())
     }
 

@@ -168,10 +168,8 @@ fn survey<D: Disk>(pool: &mut Pool<D>) -> Result<BTreeMap<u64, Found<D::File>>, 
                 );
             }
             (Some(_), Ok(sequence)) => {
-                return Err(damaged(
-                    &name,
-                    &format!("the header says that this is segment {sequence:016x}"),
-                ));
+                let reason = format!("the header says that this is segment {sequence:016x}");
+                return Err(damaged(&name, &reason));
             }
             (None, Ok(sequence)) if len == pool.options.segment_bytes => {
                 pool.next_sequence = pool.next_sequence.max(sequence.saturating_add(1));
@@ -206,10 +204,8 @@ fn chain<D: Disk>(disk: &D, mut found: BTreeMap<u64, Found<D::File>>) -> Result<
             break;
         }
         if frames_know_begin(disk, &segment)? {
-            return Err(damaged(
-                &segment::name(segment.sequence),
-                "the segment's begin record is damaged",
-            ));
+            let name = segment::name(segment.sequence);
+            return Err(damaged(&name, "the segment's begin record is damaged"));
         }
         unused.push(segment);
     }
@@ -225,10 +221,8 @@ fn chain<D: Disk>(disk: &D, mut found: BTreeMap<u64, Found<D::File>>) -> Result<
         };
         debug_assert!(before < front.sequence);
         let Some(begin) = segment.begin else {
-            return Err(damaged(
-                &segment::name(before),
-                "the segment's begin record is damaged",
-            ));
+            let name = segment::name(before);
+            return Err(damaged(&name, "the segment's begin record is damaged"));
         };
         segments.push_front((segment, begin));
     }
@@ -450,7 +444,7 @@ fn read_all<D: Disk>(disk: &D, found: &Found<D::File>, bytes: &mut Vec<u8>) -> R
     disk.read_at(&found.file, 0, bytes).map_err(io_at(&name))
 }
 
-fn damaged(file: &str, reason: &str) -> OpenError {
+pub(super) fn damaged(file: &str, reason: &str) -> OpenError {
     OpenError::Damaged {
         file: file.into(),
         reason: reason.into(),

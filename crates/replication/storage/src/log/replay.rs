@@ -8,6 +8,7 @@ use super::entries::Entries;
 use super::frame::{self, Frame};
 use super::index::{LogIndex, Place};
 use super::op::{self, DamageNote, HolePlace, Op, Run};
+use super::recover::damaged;
 use super::scan::Hole;
 use super::segment;
 use super::{OpenError, Recovered, RecoveredShard};
@@ -41,10 +42,7 @@ impl Replay {
         for op in op::ops(frame) {
             let Some((at, op)) = op else {
                 let reason = format!("the record at offset {} cannot be read", frame.offset);
-                return Err(OpenError::Damaged {
-                    file: segment::name(segment),
-                    reason,
-                });
+                return Err(damaged(&segment::name(segment), &reason));
             };
             let place = Place {
                 segment,
@@ -52,10 +50,7 @@ impl Replay {
             };
             if self.op(&op, place).is_none() {
                 let reason = format!("the entries at offset {at} cannot be read");
-                return Err(OpenError::Damaged {
-                    file: segment::name(segment),
-                    reason,
-                });
+                return Err(damaged(&segment::name(segment), &reason));
             }
         }
         Ok(())

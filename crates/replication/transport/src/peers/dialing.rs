@@ -132,11 +132,7 @@ impl<M: PeerCodec> Peers<M> {
                 }
             }
         }
-        let what = "a peer announced its address";
-        if self
-            .repeats
-            .should_log(self.now_us, what, Some(store), None, &address)
-        {
+        if self.should_log("a peer announced its address", store, None, &address) {
             tracing::info!(%store, address, "a peer announced its address");
         }
     }
@@ -169,10 +165,8 @@ impl<M: PeerCodec> Peers<M> {
     }
 
     fn dial(&mut self, store: StoreId, channel: Channel) -> io::Result<()> {
-        let link = self
-            .links
-            .get_mut(&store)
-            .map(|links| &mut links[channel.position()]);
+        let links = self.links.get_mut(&store);
+        let link = links.map(|links| &mut links[channel.position()]);
         let Some(dial) = link.and_then(|link| link.dial.as_mut()) else {
             return Ok(());
         };
@@ -190,6 +184,18 @@ impl<M: PeerCodec> Peers<M> {
         let stream = TcpStream::connect(address)?;
         dial.busy = true;
         self.open(stream, Some((store, channel)))
+    }
+
+    /// Whether to log an event about `store` now. Repeats are counted instead.
+    pub(super) fn should_log(
+        &mut self,
+        what: &'static str,
+        store: StoreId,
+        channel: Option<Channel>,
+        reason: &dyn Display,
+    ) -> bool {
+        let repeats = &mut self.repeats;
+        repeats.should_log(self.now_us, what, Some(store), channel, reason)
     }
 
     /// Logs why a peer cannot be reached. It is tried again at least every second or two.
@@ -211,10 +217,8 @@ impl<M: PeerCodec> Peers<M> {
 
     /// Dials a channel again after a wait. `good` says that the last connection lasted, so the waits start over.
     pub(super) fn dial_later(&mut self, store: StoreId, channel: Channel, good: bool) {
-        let link = self
-            .links
-            .get_mut(&store)
-            .map(|links| &mut links[channel.position()]);
+        let links = self.links.get_mut(&store);
+        let link = links.map(|links| &mut links[channel.position()]);
         let Some(link) = link else { return };
         // A store known only from its announcement may have been removed. If not, it announces itself again.
         link.dial.take_if(|dial| dial.address.is_none());

@@ -102,12 +102,7 @@ impl<M: PeerCodec> Peers<M> {
                     &refusal,
                 );
                 let by = refusal.by.store;
-                let what = "refused by a peer";
-                if self
-                    .repeats
-                    .should_log(self.now_us, what, Some(by), None, &refusal.reason)
-                    || fatal
-                {
+                if self.should_log("refused by a peer", by, None, &refusal.reason) || fatal {
                     tracing::warn!(store = %by, reason = refusal.reason, fatal, "refused by a peer");
                 }
                 out.push(PeerEvent::Refused {
@@ -196,11 +191,7 @@ impl<M: PeerCodec> Peers<M> {
             since_us: self.now_us,
             version,
         };
-        let what = "peer connection ready";
-        if self
-            .repeats
-            .should_log(self.now_us, what, Some(store), Some(channel), &process)
-        {
+        if self.should_log("peer connection ready", store, Some(channel), &process) {
             tracing::info!(%store, ?channel, process, version, tls = connection.is_encrypted(), "peer connection ready");
         }
         if channel == Channel::Raft {
@@ -225,11 +216,7 @@ impl<M: PeerCodec> Peers<M> {
         refusal: Refusal,
         out: &mut Vec<PeerEvent<M>>,
     ) {
-        let what = "refusing a peer";
-        if self
-            .repeats
-            .should_log(self.now_us, what, Some(store), None, &refusal.reason)
-        {
+        if self.should_log("refusing a peer", store, None, &refusal.reason) {
             tracing::warn!(%store, reason = refusal.reason, "refusing a peer");
         }
         out.push(PeerEvent::Refused {

@@ -371,11 +371,7 @@ impl<M: PeerCodec> Peers<M> {
                 since_us,
                 ..
             } => {
-                let (what, of) = ("peer connection lost", Some(channel));
-                if self
-                    .repeats
-                    .should_log(self.now_us, what, Some(store), of, reason)
-                {
+                if self.should_log("peer connection lost", store, Some(channel), reason) {
                     tracing::warn!(%store, ?channel, %reason, "peer connection lost");
                 }
                 good = self.now_us.saturating_sub(since_us) >= GOOD_US;

@@ -105,11 +105,7 @@ impl DirectLinks for Peers {
             hello.versions,
             &theirs,
         ) {
-            let what = "refusing a relayed peer";
-            if self
-                .repeats
-                .should_log(self.now_us, what, Some(store), None, &refusal.reason)
-            {
+            if self.should_log("refusing a relayed peer", store, None, &refusal.reason) {
                 tracing::warn!(%store, reason = refusal.reason, "refusing a relayed peer");
             }
             return false;

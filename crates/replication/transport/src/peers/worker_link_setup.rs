@@ -58,10 +58,9 @@ impl<M: PeerCodec> Peers<M> {
             let stream = Stream::dialed(TcpStream::connect(address)?, tls.map(PeerTls::dial).transpose()?);
             let token = Token(self.next_token);
             self.next_token += 1;
-            let mut worker_link =
-                Connection::open(stream, token, channel.dialed, &self.registry, self.now_us)?;
-            worker_link.worker_link_of = Some((channel.token.0, number));
-            self.connections.insert(token.0, Box::new(worker_link));
+            let mut link = Connection::open(stream, token, channel.dialed, &self.registry, self.now_us)?;
+            link.worker_link_of = Some((channel.token.0, number));
+            self.connections.insert(token.0, Box::new(link));
         }
         Ok(())
     }
@@ -69,7 +68,7 @@ impl<M: PeerCodec> Peers<M> {
     /// Handles the other side's hello on a worker link, after it has passed the admission checks.
     pub(super) fn greet_worker_link(
         &mut self,
-        worker_link: &mut Connection,
+        link: &mut Connection,
         hello: &Hello,
         versions: (u16, u16),
     ) -> Result<(), Close> {
@@ -81,25 +80,25 @@ impl<M: PeerCodec> Peers<M> {
         // Choose the newest matching channel: the dialer has abandoned any older one.
         let channel = self.connections.values().map(Box::as_ref).rfind(awaits_it);
         let place = channel.map(|channel| (channel.token.0, hello.worker_link));
-        if place.is_none() || worker_link.dialed.is_some() && worker_link.worker_link_of != place {
+        if place.is_none() || link.dialed.is_some() && link.worker_link_of != place {
             return Err(GreetingError::Order.into());
         }
-        if worker_link.dialed.is_none() {
+        if link.dialed.is_none() {
             let answer = Hello {
                 worker_link: hello.worker_link,
                 ..self.hello(hello.identity.store, hello.channel)
             };
-            worker_link.greet(&self.greeting(GreetingBody::Hello(answer)));
+            link.greet(&self.greeting(GreetingBody::Hello(answer)));
         }
-        (worker_link.worker_link_of, worker_link.phase) = (place, Phase::Parked);
+        (link.worker_link_of, link.phase) = (place, Phase::Parked);
         Ok(())
     }
 
     /// Attaches a ready worker link to its channel. When the dialer has attached the last one, it completes the
     /// handshake.
-    pub(super) fn attach(&mut self, mut worker_link: Box<Connection>, out: &mut Vec<PeerEvent<M>>) {
-        worker_link.deregister(&self.registry);
-        let Some((token, number)) = worker_link.worker_link_of else {
+    pub(super) fn attach(&mut self, mut link: Box<Connection>, out: &mut Vec<PeerEvent<M>>) {
+        link.deregister(&self.registry);
+        let Some((token, number)) = link.worker_link_of else {
             return;
         };
         let Some(mut channel) = self.connections.remove(&token) else {
@@ -107,7 +106,7 @@ impl<M: PeerCodec> Peers<M> {
         };
         if !channel.worker_links.contains_key(&number) {
             channel.opened_us = self.now_us;
-            channel.worker_links.insert(number, worker_link);
+            channel.worker_links.insert(number, link);
         }
         if let Phase::AwaitWorkerLinks(hello, versions) = &channel.phase
             && channel.worker_links.len() == self.worker_link_count(hello, *versions)
@@ -124,21 +123,19 @@ impl<M: PeerCodec> Peers<M> {
 
     /// Queues the worker links of an established channel for `take_worker_links`.
     pub(super) fn release_worker_links(&mut self, channel: &mut Connection, store: StoreId) {
-        let worker_links =
-            std::mem::take(&mut channel.worker_links)
-                .into_iter()
-                .map(|(number, mut connection)| {
-                    connection.phase = channel.phase.clone();
-                    WorkerLink {
-                        store,
-                        number: number.into(),
-                        frame_bytes_max: self.config.frame_bytes_max,
-                        connection,
-                    }
-                });
-        let worker_links = worker_links.collect();
+        let ready = std::mem::take(&mut channel.worker_links);
+        let links = ready.into_iter().map(|(number, mut connection)| {
+            connection.phase = channel.phase.clone();
+            WorkerLink {
+                store,
+                number: number.into(),
+                frame_bytes_max: self.config.frame_bytes_max,
+                connection,
+            }
+        });
+        let links = links.collect();
         if self.workers.is_some() {
-            self.worker_links.push_back(worker_links);
+            self.worker_links.push_back(links);
         }
     }
 }

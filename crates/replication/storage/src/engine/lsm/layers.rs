@@ -311,10 +311,8 @@ impl Shared {
         if !delay.is_zero() && !self.options.do_writes_wait {
             self.throttle.owe(delay);
         } else if !delay.is_zero() {
-            (layers, _) = self
-                .flushed
-                .wait_timeout(layers, delay)
-                .unwrap_or_else(PoisonError::into_inner);
+            let waited = self.flushed.wait_timeout(layers, delay);
+            (layers, _) = waited.unwrap_or_else(PoisonError::into_inner);
         }
         while self.options.do_writes_wait && self.is_full(&layers) {
             layers = wait(&self.flushed, layers);

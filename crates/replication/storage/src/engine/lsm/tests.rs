@@ -15,7 +15,7 @@ use super::tree::Step;
 use super::*;
 
 const MIB: u64 = 1 << 20;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Scratch(PathBuf);
 
@@ -68,10 +68,17 @@ fn put(engine: &mut LsmEngine, n: u64, value: Option<Bytes>) -> Result<BatchSeq,
     engine.write(WriteBatch { changes })
 }
 
+fn put_durably(engine: &mut LsmEngine, keys: std::ops::Range<u64>) {
+    for n in keys {
+        put(engine, n, Some(value(n))).unwrap();
+    }
+    engine.durability().make_durable().unwrap();
+}
+
 fn wait_until(what: &str, is_so: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !is_so() {
-        assert!(Instant::now() < deadline, "{what}: not in {PATIENCE:?}");
+        assert!(Instant::now() < deadline, "{what}: not in {TIMEOUT:?}");
         std::thread::sleep(Duration::from_millis(10));
     }
 }
@@ -85,10 +92,7 @@ fn files(path: &Path) -> usize {
 fn a_snapshot_outlives_merges_and_dropped_ranges_and_then_their_files_go() {
     let scratch = Scratch::new("outlives");
     let mut engine = scratch.open();
-    for n in 0..600 {
-        put(&mut engine, n, Some(value(n))).unwrap();
-    }
-    engine.durability().make_durable().unwrap();
+    put_durably(&mut engine, 0..600);
     let snapshot = engine.snapshot();
     for n in 0..600 {
         put(&mut engine, n, Some(value(n + 1))).unwrap();
@@ -123,10 +127,7 @@ fn a_snapshot_outlives_merges_and_dropped_ranges_and_then_their_files_go() {
 fn nobody_waits_while_a_list_of_tables_is_written() {
     let scratch = Scratch::new("waits");
     let mut engine = scratch.open();
-    for n in 0..300 {
-        put(&mut engine, n, Some(value(n))).unwrap();
-    }
-    engine.durability().make_durable().unwrap();
+    put_durably(&mut engine, 0..300);
     let shared = Arc::clone(&engine.shared);
     shared.tree.holding_manifest_lock(|| {
         put(&mut engine, 300, Some(value(300))).unwrap();
@@ -520,10 +521,7 @@ fn a_budget_for_caches_is_divided_whole() {
 fn a_scan_keeps_its_files_through_a_merge() {
     let scratch = Scratch::new("scan");
     let mut engine = scratch.open_without_merges(options());
-    for n in 0..600 {
-        put(&mut engine, n, Some(value(n))).unwrap();
-    }
-    engine.durability().make_durable().unwrap();
+    put_durably(&mut engine, 0..600);
     let (scan, before) = (engine.scan(b"", b""), files(&scratch.0));
     let read = Arc::downgrade(&engine.shared.layers().tables);
     engine.shared.tree.compact_all(MIB).unwrap();
@@ -571,10 +569,7 @@ fn a_small_key_is_read_without_the_large_value_behind_it() {
 fn the_cache_keeps_nothing_of_tables_that_are_gone() {
     let scratch = Scratch::new("cache");
     let mut engine = scratch.open_without_merges(options());
-    for n in 0..300 {
-        put(&mut engine, n, Some(value(n))).unwrap();
-    }
-    engine.durability().make_durable().unwrap();
+    put_durably(&mut engine, 0..300);
     let shared = Arc::clone(&engine.shared);
     // First with flushed tables, then with those of the last level, whose index and filter are partitioned.
     for _ in 0..2 {

@@ -93,7 +93,7 @@ impl TombstoneRanges {
         while self.bytes + new.bytes() > BYTES_MAX {
             let following = self.by_start.range(new.end.clone()..).chain(&self.by_start);
             let least = following.take(CANDIDATES).min_by_key(|(_, range)| range.worth);
-            let start = least.expect("a single void always fits").0.clone();
+            let start = least.expect("a single range always fits").0.clone();
             self.remove(&start);
         }
         self.add(new);

@@ -41,7 +41,7 @@ fn deletes_are_passed_once_through_writes_and_flushes() {
 #[test]
 fn snapshots_of_any_age_read_as_their_maps_among_tombstone_ranges() {
     const KEYS: u64 = 6000;
-    let scratch = Scratch::new("voids");
+    let scratch = Scratch::new("tombstone-ranges");
     let mut engine = scratch.open_without_merges(LsmOptions::default());
     let (mut dice, mut model, mut views) = (SplitMix64::new(1), BTreeMap::new(), Vec::new());
     for round in 0..800 {
