@@ -18,15 +18,17 @@ use crate::rows;
 use crate::state::Controller;
 
 impl Controller {
-    /// Chooses the stores for the first shard of a key space, from the group with the fewest shards in which a majority
-    /// of the chosen stores is up. `None` if there is no such group, or if this leader cannot rule out that the key
-    /// space exists.
+    /// Chooses the stores for the first shard of a key space. They come from one group (a set of stores that shards are
+    /// assigned to): that with the fewest shards, among those in which a majority of the chosen stores is up. `None` if
+    /// there is no such group, or if this leader cannot rule out that the key space exists.
     pub(crate) fn stores_for(&self, leadership: Leadership, space: OnDemand) -> Option<Vec<StoreId>> {
+        // Only heartbeats show whether the key space exists, so a new leader must first have collected them.
         let overview = self.heard_in(leadership)?;
         if !overview.is_warm(leadership.now_us) || overview.map.has_part_of(space) {
             return None;
         }
         let (config, counts) = (self.history.newest(), overview.map.counts());
+        // The replication factor that the cluster was created with.
         let replicas = usize::from(self.first.as_ref()?.replicas);
         let is_up = |store: StoreId| overview.liveness.state(leadership.now_us, store) == StoreState::Up;
         let choices = config.groups.iter().filter_map(|(group, stores)| {
@@ -35,16 +37,11 @@ impl Controller {
                 let left = stores.iter().copied().filter(|store| !chosen.contains(store));
                 let best = left.min_by_key(|store| {
                     let zone = self.zone(*store);
-                    let beside = chosen
-                        .iter()
-                        .filter(|other| zone.is_some() && self.zone(**other) == zone);
+                    let shares_zone = |other: &&StoreId| zone.is_some() && self.zone(**other) == zone;
+                    let in_same_zone = chosen.iter().filter(shares_zone).count();
                     let held = counts.get(store).map_or(0, |of| of.replicas);
-                    (
-                        !is_up(*store),
-                        self.service(*store) != Service::Active,
-                        beside.count(),
-                        held,
-                    )
+                    let is_inactive = self.service(*store) != Service::Active;
+                    (!is_up(*store), is_inactive, in_same_zone, held)
                 });
                 chosen.extend(best);
             }
@@ -65,20 +62,20 @@ impl Controller {
         if self.key_spaces.contains_key(&space) {
             return Ok(Answer::Ok);
         }
+        // The list is empty if `stores_for` could not choose yet. The client is told to try again.
         let group = self.group_of(*stores.first().ok_or(CommandError::NotHeardYet)?);
         stores.iter().try_for_each(|store| self.check_removed(*store))?;
         let id = self.next_id();
         self.allocate_ids(1 + stores.len() as u32, rows)?;
+        // The shard gets the first of the new ids, and its replicas the following ones.
+        let shard = ShardId(id);
         let members = (id + 1..).map(ReplicaId).zip(stores.iter().copied()).collect();
-        self.put_key_space(
-            FirstRegion {
-                space,
-                shard: ShardId(id),
-                members,
-            },
-            group,
-            rows,
-        );
+        let first = FirstRegion {
+            space,
+            shard,
+            members,
+        };
+        self.put_key_space(first, group, rows);
         Ok(Answer::Ok)
     }
 
@@ -87,14 +84,8 @@ impl Controller {
     pub(crate) fn record_key_space(&mut self, first: &FirstRegion, rows: &mut RowChanges) -> Answer {
         if !self.key_spaces.contains_key(&first.space) {
             let group = first.members.first().and_then(|(_, store)| self.group_of(*store));
-            self.put_key_space(
-                FirstRegion {
-                    members: Vec::new(),
-                    ..*first
-                },
-                group,
-                rows,
-            );
+            let members = Vec::new();
+            self.put_key_space(FirstRegion { members, ..*first }, group, rows);
         }
         Answer::Ok
     }
@@ -110,13 +101,11 @@ impl Controller {
     fn put_key_space(&mut self, first: FirstRegion, group: Option<GroupId>, rows: &mut RowChanges) {
         let span = first.space.span();
         let shards = BTreeMap::from([(first.shard, Place { span, group })]);
-        self.push_config(
-            Delta {
-                shards,
-                ..Delta::default()
-            },
-            rows,
-        );
+        let delta = Delta {
+            shards,
+            ..Delta::default()
+        };
+        self.push_config(delta, rows);
         let (row, value) = rows::key_space_row(&first);
         rows.push((row, Some(value)));
         self.key_spaces.insert(first.space, first);
@@ -127,15 +116,11 @@ impl Controller {
         let unknown = OnDemand::all().filter(|space| !self.key_spaces.contains_key(space));
         let record = |space: OnDemand| {
             let last = &overview.map.at(space.span().start())?.last;
-            let members = last
-                .members
-                .iter()
-                .map(|member| (member.replica, member.store))
-                .collect();
+            let members = last.members.iter().map(|member| (member.replica, member.store));
             Some(ControlCommand::RecordKeySpace(FirstRegion {
                 space,
                 shard: last.shard,
-                members,
+                members: members.collect(),
             }))
         };
         unknown.filter_map(record).collect()

@@ -200,14 +200,9 @@ fn move_shard(config: &Config, shard: ShardId, group: GroupId) -> Result<Delta, 
     }
     let mut delta = Delta::default();
     if place.group != Some(group) {
-        let group = Some(group);
-        delta.shards.insert(
-            shard,
-            Place {
-                group,
-                ..place.clone()
-            },
-        );
+        let mut moved = place.clone();
+        moved.group = Some(group);
+        delta.shards.insert(shard, moved);
     }
     Ok(delta)
 }
@@ -268,16 +263,9 @@ fn rebalanced(config: &Config, groups: &Groups) -> BTreeMap<ShardId, Place> {
         let owned = owners.iter().filter(|(_, group)| group.is_some());
         moves = owned.map(|(shard, _)| (*shard, None)).collect();
     }
-    moves
-        .into_iter()
-        .filter_map(|(shard, group)| {
-            Some((
-                shard,
-                Place {
-                    group,
-                    ..config.shards.get(&shard)?.clone()
-                },
-            ))
-        })
-        .collect()
+    let moved = |(shard, group): (ShardId, Option<GroupId>)| {
+        let span = config.shards.get(&shard)?.span.clone();
+        Some((shard, Place { span, group }))
+    };
+    moves.into_iter().filter_map(moved).collect()
 }

@@ -246,16 +246,11 @@ impl Controller {
         if let Some(chosen) = chosen {
             return chosen.left.is_none().then(|| chosen.clone());
         }
-        let fence = Fence::of(
-            known,
-            [Epoch {
-                conf_ver: 1,
-                version: 1,
-            }]
-            .into_iter(),
-            std::iter::empty(),
-            std::iter::empty(),
-        );
+        let first_epoch = std::iter::once(Epoch {
+            conf_ver: 1,
+            version: 1,
+        });
+        let fence = Fence::of(known, first_epoch, std::iter::empty(), std::iter::empty());
         Some(Recovery {
             shard,
             replica: fence.last_replica,

@@ -115,6 +115,22 @@ pub struct ClientRequest {
     pub timeout_ms: u32,
 }
 
+impl ClientRequest {
+    /// A request that the store itself makes of a shard's leader. It has its own stream, and no session.
+    pub(crate) fn own(id: RequestId, target: Target, body: ForwardBody, timeout_ms: u32) -> Self {
+        Self {
+            id,
+            stream: id.0,
+            target,
+            body,
+            session: None,
+            mode: RouteMode::Proxy,
+            read_from: ReadFrom::Leader,
+            timeout_ms,
+        }
+    }
+}
+
 /// The fast path, which a driver may try before it makes a [`ClientRequest`] without a session for a key of `slot`. The
 /// store must have received the earlier requests of that stream and slot, and `times` must have been read after the
 /// command arrived.

@@ -42,7 +42,7 @@ impl Outage {
             has_majority,
         };
         Self {
-            since_us: now_us.saturating_sub(began_now.patience_us(options)),
+            since_us: now_us.saturating_sub(began_now.wait_us_max(options)),
             has_majority,
         }
     }
@@ -51,7 +51,7 @@ impl Outage {
         self.has_majority
     }
 
-    fn patience_us(&self, options: &StoreOptions) -> u64 {
+    fn wait_us_max(&self, options: &StoreOptions) -> u64 {
         let timeouts = if self.has_majority {
             ELECTION_TIMEOUTS
         } else {
@@ -71,13 +71,11 @@ impl Outage {
         if self.has_majority && deadlines.is_held_up(now_us) {
             return false;
         }
-        let patience_us = self.patience_us(options);
-        let (lasted_us, waited_us) = (
-            now_us.saturating_sub(self.since_us),
-            now_us.saturating_sub(came_us),
-        );
+        let wait_us_max = self.wait_us_max(options);
+        let lasted_us = now_us.saturating_sub(self.since_us);
+        let waited_us = now_us.saturating_sub(came_us);
         // A request that was already waiting for something else when the outage began gets a little more time.
-        lasted_us >= 2 * patience_us || waited_us >= patience_us && lasted_us >= patience_us / 4
+        lasted_us >= 2 * wait_us_max || waited_us >= wait_us_max && lasted_us >= wait_us_max / 4
     }
 }
 

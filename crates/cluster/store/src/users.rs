@@ -20,7 +20,7 @@ use quorate_proto::{
 use quorate_storage::StoreId;
 use quorate_storage::engine::{EngineError, View};
 
-use crate::api::{ClientOutcome, ClientRequest, ReadFrom, RequestId, Requester, RouteMode, Target};
+use crate::api::{ClientOutcome, ClientRequest, RequestId, Requester, Target};
 use crate::host::Host;
 use crate::host::durability::Next;
 use crate::model::rsm::CONTROLLER;
@@ -203,13 +203,8 @@ impl UserCopy {
     /// not ignore what follows.
     pub(crate) fn ask(&self, host: &mut Host, store: StoreId, at_us: u64) {
         if !self.are_none() {
-            let (has, asked) = (
-                self.users.edition,
-                Asked {
-                    process: host.process.number(),
-                    at_us,
-                },
-            );
+            let (has, process) = (self.users.edition, host.process.number());
+            let asked = Asked { process, at_us };
             send(host, store, UsersMessage::Ask { has, asked });
         }
     }
@@ -302,14 +297,8 @@ impl UserCopy {
             return;
         }
         peer.given = (own, now_us);
-        send(
-            host,
-            to,
-            UsersMessage::Give {
-                users: self.users.clone(),
-                is_timely,
-            },
-        );
+        let users = self.users.clone();
+        send(host, to, UsersMessage::Give { users, is_timely });
     }
 
     fn adopt(
@@ -449,18 +438,10 @@ impl UserCopy {
         }
         self.question_us = Some(now_us);
         let id = Requester::Users.id(0);
-        Ok(Some(ClientRequest {
-            id,
-            stream: id.0,
-            target: Target::Shard(CONTROLLER),
-            body: ForwardBody::Read(Query::Control(ControlQuery::Users {
-                has: self.users.edition,
-            })),
-            session: None,
-            mode: RouteMode::Proxy,
-            read_from: ReadFrom::Leader,
-            timeout_ms: (LEASE_US / 2000) as u32,
-        }))
+        let has = self.users.edition;
+        let body = ForwardBody::Read(Query::Control(ControlQuery::Users { has }));
+        let (target, timeout_ms) = (Target::Shard(CONTROLLER), (LEASE_US / 2000) as u32);
+        Ok(Some(ClientRequest::own(id, target, body, timeout_ms)))
     }
 
     /// Handles the outcome of the query to the controller.

@@ -62,12 +62,8 @@ impl Restored {
             .and_then(|dump| table.decode_next(dump))
             .filter(|dumped| dumped.users().all(is_sound))
             .ok_or_else(|| ChangeError("the users are damaged, or of a newer version".into()))?;
-        let mut users = Vec::from_iter(
-            dumped
-                .users()
-                .filter(|user| is_backed_up(user) && table.takes(user, existing))
-                .cloned(),
-        );
+        let backed_up = dumped.users().filter(|user| is_backed_up(user));
+        let mut users = Vec::from_iter(backed_up.filter(|user| table.takes(user, existing)).cloned());
         for user in &mut users {
             user.salt.take_if(|salt| *salt == cluster);
         }
@@ -88,12 +84,8 @@ impl Restored {
     /// name.
     #[must_use]
     pub fn feature(&self) -> Feature {
-        let rules = Vec::from_iter(
-            self.users
-                .iter()
-                .flat_map(User::selectors)
-                .map(|selector| selector.describe("~")),
-        );
+        let selectors = self.users.iter().flat_map(User::selectors);
+        let rules = Vec::from_iter(selectors.map(|selector| selector.describe("~")));
         feature_of(rules.iter().map(Vec::as_slice))
     }
 

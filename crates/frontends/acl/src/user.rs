@@ -221,12 +221,8 @@ impl User {
             self.name.clone(),
             self.flags().join(" ").into_bytes(),
         ];
-        words.extend(
-            self.passwords
-                .iter()
-                .flatten()
-                .map(|_| format!("#{PLACEHOLDER}").into_bytes()),
-        );
+        let passwords = self.passwords.iter().flatten();
+        words.extend(passwords.map(|_| format!("#{PLACEHOLDER}").into_bytes()));
         words.push(self.selectors[0].describe("~"));
         let others = self.selectors[1..].iter();
         words.extend(others.map(|selector| [b"(", &selector.describe("~")[..], b")"].concat()));

@@ -72,12 +72,8 @@ impl Outbox {
         // A new encoder for each message, since an encoder keeps its largest buffer. The client variant adds no
         // trailers.
         let codec = Verbatim(Arc::clone(&self.budget));
-        let body = Body::new(EncodeBody::new_client(
-            codec,
-            tokio_stream::once(Ok(message)),
-            None,
-            None,
-        ));
+        let messages = tokio_stream::once(Ok(message));
+        let body = Body::new(EncodeBody::new_client(codec, messages, None, None));
         self.forward(body).await
     }
 

@@ -41,13 +41,8 @@ pub(crate) async fn batch_get(
 
 pub(crate) async fn put(session: &Session, request: pb::RawPutRequest) -> Result<(), Error> {
     refuse_ttl(request.ttl)?;
-    write(
-        session,
-        request.context,
-        &request.cf,
-        vec![(request.key, Some(request.value))],
-    )
-    .await
+    let changes = vec![(request.key, Some(request.value))];
+    write(session, request.context, &request.cf, changes).await
 }
 
 pub(crate) async fn batch_put(session: &Session, request: pb::RawBatchPutRequest) -> Result<(), Error> {

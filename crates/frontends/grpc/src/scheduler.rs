@@ -125,13 +125,8 @@ pub(crate) async fn previous_region(
     let is_meant = |pair: &&[Located]| {
         pair[1].borders.contains(&request.region_key) && pair[0].keys.end == pair[1].keys.start
     };
-    Ok(found(
-        &map,
-        map.regions(session.space)
-            .windows(2)
-            .find(is_meant)
-            .map(|pair| &pair[0]),
-    ))
+    let pair = map.regions(session.space).windows(2).find(is_meant);
+    Ok(found(&map, pair.map(|pair| &pair[0])))
 }
 
 pub(crate) async fn region_by_id(

@@ -239,12 +239,10 @@ impl<'a> Scope<'a> {
         match &errors[..] {
             [] => unexpected_answer().into(),
             [OrderedError::OutsideShard { key, shard }] => self.outside(key, shard),
-            _ => Error::Keys(
-                errors
-                    .into_iter()
-                    .map(|error| key_error(error, subject))
-                    .collect(),
-            ),
+            _ => {
+                let errors = errors.into_iter().map(|error| key_error(error, subject));
+                Error::Keys(errors.collect())
+            }
         }
     }
 }

@@ -237,12 +237,8 @@ pub(crate) async fn scan_locks(
         let OrderedAnswer::Locks { locks, rest } = scope.read(read).await? else {
             return Err(unexpected_answer().into());
         };
-        scope.keep(
-            locks
-                .iter()
-                .map(|lock| lock.bytes() + size_of::<pb::LockInfo>())
-                .sum(),
-        )?;
+        let sizes = locks.iter().map(|lock| lock.bytes() + size_of::<pb::LockInfo>());
+        scope.keep(sizes.sum())?;
         (limit, left) = (limit.saturating_sub(locks.len() as u32), rest);
         response.locks.extend(locks.into_iter().map(lock_info));
     }

@@ -35,7 +35,7 @@ impl Control {
                     is_on: self.is_atomic(),
                     is_default: true,
                 };
-                host.pending_actions.ask_controller(command, Purpose::Record);
+                host.actions.ask_controller(command, Purpose::Record);
             }
             None => {}
         }

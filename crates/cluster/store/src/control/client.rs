@@ -12,7 +12,7 @@ use quorate_proto::{
     decode_registered,
 };
 
-use crate::api::{ClientOutcome, ClientRequest, ReadFrom, Refusal, RequestId, Requester, RouteMode, Target};
+use crate::api::{ClientOutcome, ClientRequest, Refusal, RequestId, Requester, Target};
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::pending_actions::Purpose;
@@ -91,16 +91,10 @@ impl ControllerClient {
         let sent = self.commands.get_mut(&id)?;
         sent.is_under_way = true;
         sent.session.lowest = own.lowest(&sent.session);
-        Some(ClientRequest {
-            id: RequestId(id),
-            stream: id,
-            target: Target::Shard(CONTROLLER),
-            body: ForwardBody::Write(Op::Control(Box::new(sent.command.clone()))),
-            session: Some(sent.session),
-            mode: RouteMode::Proxy,
-            read_from: ReadFrom::Leader,
-            timeout_ms: ATTEMPT_MS,
-        })
+        let body = ForwardBody::Write(Op::Control(Box::new(sent.command.clone())));
+        let mut request = ClientRequest::own(RequestId(id), Target::Shard(CONTROLLER), body, ATTEMPT_MS);
+        request.session = Some(sent.session);
+        Some(request)
     }
 
     /// Handles the end of an attempt. Returns the controller's answer, if there is one. Otherwise the command is sent
@@ -156,8 +150,7 @@ impl ControllerClient {
             roles: of.roles,
         };
         let command = ControlCommand::Register(record);
-        host.pending_actions
-            .ask_controller(command, Purpose::Registration);
+        host.actions.ask_controller(command, Purpose::Registration);
     }
 
     /// Handles the answer to a registration.
@@ -214,10 +207,6 @@ fn new_session(host: &Host, shards: &Shards, own: &mut OwnSessions, times: Times
         Some(replica) => replica.session_ms(),
         None => shards.reported(CONTROLLER).map_or(0, |info| info.session_ms),
     };
-    own.assign(
-        CONTROLLER,
-        times.wall_ms,
-        shard_ms,
-        host.options.session_ttl_ms / 4,
-    )
+    let reopen_ms = host.options.session_ttl_ms / 4;
+    own.assign(CONTROLLER, times.wall_ms, shard_ms, reopen_ms)
 }

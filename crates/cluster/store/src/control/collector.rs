@@ -19,7 +19,7 @@ use quorate_proto::ordered::{
 };
 use quorate_proto::{Answer, ForwardBody, Query, SafePointCommand, TIMESTAMP_COUNT_BITS};
 
-use crate::api::{ClientOutcome, ClientRequest, ReadFrom, Requester, RouteMode, Target};
+use crate::api::{ClientOutcome, ClientRequest, Requester, Target};
 use crate::counters::Counters;
 use crate::io::StoreOptions;
 use crate::model::rsm::CONTROLLER;
@@ -210,16 +210,7 @@ impl Collector {
         };
         self.is_under_way = true;
         let id = Requester::Collector.id(0);
-        Some(ClientRequest {
-            id,
-            stream: id.0,
-            target,
-            body,
-            session: None,
-            mode: RouteMode::Proxy,
-            read_from: ReadFrom::Leader,
-            timeout_ms: TIMEOUT_MS,
-        })
+        Some(ClientRequest::own(id, target, body, TIMEOUT_MS))
     }
 }
 

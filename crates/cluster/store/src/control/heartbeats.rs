@@ -208,7 +208,7 @@ impl Control {
         }
         self.led.acknowledge(&sent.shards);
         let orders = answer.orders.into_iter().take(ORDERS_MAX);
-        orders.for_each(|order| host.pending_actions.instruct(Instruction::Order(order)));
+        orders.for_each(|order| host.actions.instruct(Instruction::Order(order)));
         if has_more {
             self.send_heartbeat(host, shards, times, false);
         }
@@ -290,8 +290,7 @@ impl Control {
         };
         for first in self.machine.first_regions(leadership, store) {
             if store == host.id() {
-                host.pending_actions
-                    .instruct(Instruction::FirstRegion(Box::new(first)));
+                host.actions.instruct(Instruction::FirstRegion(Box::new(first)));
             } else {
                 host.send((store, PeerMessage::FirstRegion(Box::new(first))));
             }
@@ -301,8 +300,7 @@ impl Control {
             let knows_of_them = host.peers.version(store) >= Some(Feature::RepairAfterChanges.since());
             let recovery = Box::new(recovery);
             if store == host.id() {
-                host.pending_actions
-                    .instruct(Instruction::Recover(recovery, dedicated));
+                host.actions.instruct(Instruction::Recover(recovery, dedicated));
             } else if dedicated != UnsplittableSet::NONE && knows_of_them {
                 let databases = dedicated.0;
                 host.send((store, PeerMessage::RecoverWithout { recovery, databases }));

@@ -32,8 +32,7 @@ impl WantedKeySpaces {
                     space,
                     stores: Vec::new(),
                 };
-                host.pending_actions
-                    .ask_controller(command, Purpose::KeySpace(space));
+                host.actions.ask_controller(command, Purpose::KeySpace(space));
             }
         }
     }

@@ -46,7 +46,7 @@ impl Control {
         if let Some(leadership) = leadership(shards, times) {
             let due: Vec<ControlCommand> = self.machine.commands_due(leadership);
             for command in due.into_iter().take(RECORDS_MAX) {
-                host.pending_actions.ask_controller(command, Purpose::Record);
+                host.actions.ask_controller(command, Purpose::Record);
             }
         }
     }

@@ -116,18 +116,13 @@ impl ShardSummary {
     pub(super) fn of(replica: &Replica) -> Self {
         let members = replica.descriptor().membership.members.iter();
         let pending = members.map(|(id, _)| *id).filter(|id| is_pending(replica, *id));
+        let load = replica.load.per_second(replica.raft.term()).unwrap_or(0);
         Self {
             epoch: replica.descriptor().epoch,
             term: replica.raft.term(),
             pending: pending.collect(),
             size: replica.size.bytes().map(log_scale),
-            load: log_scale(
-                replica
-                    .load
-                    .per_second(replica.raft.term())
-                    .unwrap_or(0)
-                    .max(LOAD_MIN),
-            ),
+            load: log_scale(load.max(LOAD_MIN)),
         }
     }
 }

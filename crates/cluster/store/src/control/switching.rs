@@ -54,7 +54,7 @@ impl Control {
             self.machine.version_switch(&|store| version_of(host, store))
         };
         if let Some(command) = command {
-            host.pending_actions.ask_controller(command, Purpose::Record);
+            host.actions.ask_controller(command, Purpose::Record);
         }
     }
 }

@@ -67,7 +67,7 @@ pub(crate) struct Host {
     pub(crate) team: Team,
     pub(crate) turn: Turn,
     pub(crate) read_budget: ReadBudget,
-    pub(crate) pending_actions: PendingActions,
+    pub(crate) actions: PendingActions,
     pub(crate) options: StoreOptions,
     pub(crate) engine: Box<dyn Engine>,
     pub(crate) peers: PeerTable,
@@ -100,7 +100,7 @@ impl Host {
             team,
             options,
             engine,
-            pending_actions: PendingActions::default(),
+            actions: PendingActions::default(),
             peers: PeerTable::default(),
             health: Health::default(),
             deadlines: Deadlines::default(),
@@ -211,7 +211,7 @@ impl Host {
     }
 
     pub(crate) fn free_buffers(&mut self) {
-        self.pending_actions.free_buffers();
+        self.actions.free_buffers();
         self.out.sends.shrink_to_fit();
         self.out.replies.shrink_to_fit();
         self.team.mail().shrink_to_fit();
@@ -230,7 +230,7 @@ impl Host {
                 self.pass(store, PeerMessage::Response(Response { id, outcome }));
             }
             waiter => self
-                .pending_actions
+                .actions
                 .tell_requests(RequestEvent::AttemptEnded(waiter, outcome)),
         }
     }
@@ -271,7 +271,7 @@ impl Host {
 
     /// Ends a client's request that a leader here had taken.
     pub(crate) fn finish(&mut self, ticket: Ticket, outcome: ClientOutcome) {
-        self.pending_actions
+        self.actions
             .tell_requests(RequestEvent::Finished(ticket, outcome));
     }
 

@@ -1,4 +1,5 @@
-//! The table of connected peers. The driver owns the sockets; this is what the store knows about them.
+//! The table of connected peers. The driver (the server's event loop, or the simulator) owns the sockets; this is what
+//! the store knows about them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,9 +14,11 @@ pub(crate) struct PeerTable {
     up: BTreeMap<StoreId, PeerLink>,
     /// The connected peers whose `LeaseTiming` differs from this store's.
     other_timing: BTreeSet<StoreId>,
-    /// Connections so far. All workers count alike, since they learn of the same ones in the same order.
+    /// How many connections have come up so far, which gives each its number. All workers assign the same numbers,
+    /// since they learn of the same connections in the same order.
     links: u64,
-    /// Whether a store of an older release has connected since this one was opened.
+    /// Whether a peer with an older protocol version has connected since this store was opened. If so, the node does
+    /// not wait for the cluster version to rise (see `Store::awaits_version`).
     has_met_older: bool,
 }
 
@@ -29,6 +32,7 @@ struct PeerLink {
 }
 
 impl PeerTable {
+    /// Records a new connection to a peer, which replaces any earlier one.
     pub(crate) fn up(
         &mut self,
         store: StoreId,
@@ -41,16 +45,13 @@ impl PeerTable {
         self.other_timing.extend(has_other_timing.then_some(store));
         self.has_met_older |= version < CLUSTER_VERSION_MAX;
         self.links += 1;
-        let number = self.links;
-        self.up.insert(
-            store,
-            PeerLink {
-                number,
-                since_us,
-                version,
-                path,
-            },
-        );
+        let link = PeerLink {
+            number: self.links,
+            since_us,
+            version,
+            path,
+        };
+        self.up.insert(store, link);
     }
     pub(crate) fn down(&mut self, store: StoreId) {
         self.up.remove(&store);
@@ -73,7 +74,8 @@ impl PeerTable {
     pub(crate) fn is_up(&self, store: StoreId) -> bool {
         self.up.contains_key(&store)
     }
-    /// The number of a peer's connection; `None` if it is not connected.
+    /// The number of a peer's connection; `None` if it is not connected. Comparing it with an earlier number shows
+    /// whether the peer has reconnected, in which case messages may have been lost.
     pub(crate) fn link(&self, store: StoreId) -> Option<u64> {
         self.up.get(&store).map(|link| link.number)
     }

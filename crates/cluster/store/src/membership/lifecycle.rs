@@ -69,14 +69,8 @@ impl UnknownShards {
         let is_candidate = matches!(body, MessageBody::Vote { .. } | MessageBody::PreVote { .. });
         if is_from_leader(body) || is_candidate && self.is_known(host, shard) {
             self.0.remove(&shard);
-            create(
-                host,
-                shards,
-                &mut registry,
-                shard,
-                to,
-                (envelope.message.from, from),
-            )?;
+            let sender = (envelope.message.from, from);
+            create(host, shards, &mut registry, shard, to, sender)?;
         }
         Ok(())
     }
@@ -116,7 +110,7 @@ pub(crate) fn misdirected(
         // The local replica must have been removed: a store gets a new replica of a shard only after the old one has
         // left.
         let info = replica.info().unwrap_or_else(|| nothing_known(shard));
-        host.pending_actions.remove_replica(shard, info);
+        host.actions.remove_replica(shard, info);
     }
 }
 
@@ -159,14 +153,8 @@ fn create(
         term: lost_term.unwrap_or_default(),
         ..HardState::default()
     };
-    let raft = new_core(
-        &host.options,
-        &descriptor,
-        applied,
-        state,
-        (Index(0), Term(0)),
-        Vec::new(),
-    )?;
+    let base = (Index(0), Term(0));
+    let raft = new_core(&host.options, &descriptor, applied, state, base, Vec::new())?;
     let stage = if lost_term.is_some() {
         Stage::Asking(BTreeMap::new())
     } else {

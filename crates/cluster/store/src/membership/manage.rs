@@ -17,9 +17,7 @@
 //! proposals.
 
 use quorate_proto::{Answer, CommandError, Manage, Membership, Outcome, Unsplittable, encode_membership};
-use quorate_raft::{
-    ConfChange, ConfChangeKind, ConfChangeSingle, ProgressState, ReplicaId, StepError, Storage as _,
-};
+use quorate_raft::{ConfChange, ConfChangeKind, ProgressState, ReplicaId, StepError, Storage as _};
 use quorate_request::Address;
 use quorate_storage::StoreId;
 
@@ -28,6 +26,7 @@ use super::split_checker::request_split;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::pending::waiters::NewWrite;
+use crate::replica::apply::no_op_change;
 use crate::replica::steps::{Place, Step, can_roll_back, is_settled, next_step, wanted_by};
 use crate::shards::Shards;
 use crate::time::Times;
@@ -47,14 +46,10 @@ fn wanted_change(wanted: Vec<Place>) -> ConfChange {
     };
     let mut context = Vec::new();
     encode_membership(&mut context, &membership);
+    // This changes no replica. The entry only carries the context.
     ConfChange {
-        // This changes no replica. The entry only carries the context.
-        changes: vec![ConfChangeSingle {
-            kind: ConfChangeKind::Update,
-            replica: ReplicaId(0),
-        }],
         context: context.into(),
-        ..ConfChange::default()
+        ..no_op_change()
     }
 }
 

@@ -284,7 +284,7 @@ pub(crate) fn start_new_replica(
         shards.replace(at, replica);
         host.drop_spaces(batch, shard, nothing, &Span::NONE);
         // A snapshot that is being received for it is no longer needed.
-        host.pending_actions.forget_snapshot(shard);
+        host.actions.forget_snapshot(shard);
     } else {
         shards.push(replica);
     }

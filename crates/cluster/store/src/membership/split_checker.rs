@@ -236,8 +236,7 @@ pub(crate) fn request_split_ids(
         epoch: replica.descriptor().epoch,
         count: 1 + replica.descriptor().membership.members.len() as u32,
     };
-    host.pending_actions
-        .ask_controller(command, Purpose::Split(shard));
+    host.actions.ask_controller(command, Purpose::Split(shard));
     Ok(())
 }
 
@@ -288,9 +287,7 @@ pub(crate) fn drop_split_plan(host: &mut Host, shards: &mut Shards, at: usize, o
             shards[at].reconfiguration.measure_again();
         }
         match plan.write.request {
-            Some(request) => host
-                .pending_actions
-                .tell_requests(RequestEvent::NotProposed(request)),
+            Some(request) => host.actions.tell_requests(RequestEvent::NotProposed(request)),
             None => host.answer(plan.write.waiter, outcome),
         }
     }

@@ -4,7 +4,7 @@
 use quorate_proto::{ForwardBody, UnknownReason};
 use quorate_storage::ShardId;
 
-use crate::api::{ClientRequest, ReadFrom, RequestId, RouteMode, Target};
+use crate::api::{ClientRequest, RequestId, Target};
 
 /// Identifies an ordering queue.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -59,17 +59,11 @@ impl Routed {
     /// Restores a request from its ticket and its body.
     pub(crate) fn again(ticket: Ticket, body: ForwardBody, deadline_us: u64) -> Self {
         let OrderingQueueKey { stream, target } = ticket.ordering_queue;
+        // The timeout is unused, since the deadline is known.
+        let mut request = ClientRequest::own(ticket.id, target, body, 0);
+        request.stream = stream;
         Self {
-            request: ClientRequest {
-                id: ticket.id,
-                stream,
-                target,
-                body,
-                session: None,
-                mode: RouteMode::Proxy,
-                read_from: ReadFrom::Leader,
-                timeout_ms: 0, // the deadline says it
-            },
+            request,
             order: ticket.order,
             version: None,
             deadline_us,

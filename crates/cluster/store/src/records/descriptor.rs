@@ -160,21 +160,15 @@ impl Descriptor {
     /// The store that holds `replica`.
     #[must_use]
     pub fn store_of(&self, replica: ReplicaId) -> Option<StoreId> {
-        self.membership
-            .members
-            .iter()
-            .find(|(id, _)| *id == replica)
-            .map(|(_, store)| *store)
+        let mut members = self.membership.members.iter();
+        members.find(|(id, _)| *id == replica).map(|(_, store)| *store)
     }
 
     /// The replica on `store`.
     #[must_use]
     pub fn replica_on(&self, store: StoreId) -> Option<ReplicaId> {
-        self.membership
-            .members
-            .iter()
-            .find(|(_, on)| *on == store)
-            .map(|(id, _)| *id)
+        let mut members = self.membership.members.iter();
+        members.find(|(_, on)| *on == store).map(|(id, _)| *id)
     }
 
     pub(crate) fn record(&self) -> Pair {

@@ -333,17 +333,11 @@ pub(crate) fn follow(
     lost_term: Term,
 ) -> Result<(), StoreError> {
     let old = &shards[at];
-    let state = fresh_state(lost_term, old.applied().index);
-    let base = (old.applied().index, old.applied().term);
-    let raft = new_core(
-        &host.options,
-        old.descriptor(),
-        old.applied(),
-        state,
-        base,
-        Vec::new(),
-    )?;
-    let replica = Replica::new(raft, old.descriptor().clone(), old.applied(), old.sessions());
+    let (descriptor, applied) = (old.descriptor(), old.applied());
+    let state = fresh_state(lost_term, applied.index);
+    let base = (applied.index, applied.term);
+    let raft = new_core(&host.options, descriptor, applied, state, base, Vec::new())?;
+    let replica = Replica::new(raft, descriptor.clone(), applied, old.sessions());
     let untrusted = Some(Untrusted::since(lost_term));
     let forced = old.recovery().forced;
     shards.replace(at, replica.starting_in(Stage::Serving, untrusted, forced));

@@ -229,13 +229,13 @@ impl Replica {
 
 /// Applies a membership change. Configuration, members and epoch change together, in the batch of the entry (P4).
 fn apply_change(replica: &mut Replica, index: Index, change: &ConfChange) -> Result<Answer, StoreError> {
-    let is_void = replica.is_void(index);
+    let is_obsolete = replica.is_void(index);
     let descriptor = &mut replica.descriptor;
     let shard = descriptor.shard;
     let mut change = Cow::Borrowed(change);
     let mut answer = Answer::Ok;
-    if is_void {
-        change = Cow::Owned(void_change());
+    if is_obsolete {
+        change = Cow::Owned(no_op_change());
         answer = Answer::Error(CommandError::ShardChanged);
     } else if !change.context.is_empty() {
         let request = decode_membership(&change.context).map_err(|error| StoreError::Entry {
@@ -248,8 +248,10 @@ fn apply_change(replica: &mut Replica, index: Index, change: &ConfChange) -> Res
             answer = Answer::Error(error);
         }
     } else if !steps::is_allowed(&descriptor.membership, &change) {
-        let void = &mut change.to_mut().changes;
-        void.iter_mut().for_each(|single| single.replica = ReplicaId(0));
+        let changes = &mut change.to_mut().changes;
+        changes
+            .iter_mut()
+            .for_each(|single| single.replica = ReplicaId(0));
     }
     let conf_state = replica
         .raft
@@ -262,8 +264,8 @@ fn apply_change(replica: &mut Replica, index: Index, change: &ConfChange) -> Res
     Ok(answer)
 }
 
-/// A no-op membership change, applied in place of an invalid one.
-fn void_change() -> ConfChange {
+/// A membership change that changes no replica.
+pub(crate) fn no_op_change() -> ConfChange {
     ConfChange {
         changes: vec![ConfChangeSingle {
             kind: ConfChangeKind::Update,
@@ -311,7 +313,7 @@ impl Replica {
     }
 
     /// Whether a membership change at `index` predates a forced recovery, and must therefore be ignored.
-    fn is_void(&self, index: Index) -> bool {
+    fn is_obsolete(&self, index: Index) -> bool {
         self.recovery.forced.is_some_and(|forced| index <= forced.through)
     }
 

@@ -147,12 +147,8 @@ pub(crate) fn next_step(
         return Step::Nothing;
     };
     // M2: the old replicas stay until the new voters have caught up.
-    let late = behind(
-        &mut wanted
-            .iter()
-            .map(|(id, _)| *id)
-            .filter(|id| !has(&membership.before, *id)),
-    );
+    let wanted_ids = wanted.iter().map(|(id, _)| *id);
+    let late = behind(&mut wanted_ids.filter(|id| !has(&membership.before, *id)));
     if !late.is_empty() && can_roll_back(conf, membership) {
         return Step::Wait(late);
     }

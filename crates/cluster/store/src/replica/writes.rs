@@ -55,12 +55,8 @@ impl Replica {
         let has_space = |store: StoreId| {
             store == host.id() || host.peers.is_up(store) && !host.health.is_peer_full(store)
         };
-        let full_peer = self
-            .descriptor
-            .membership
-            .members
-            .iter()
-            .any(|(_, store)| host.health.is_peer_full(*store));
+        let members = &self.descriptor.membership.members;
+        let full_peer = members.iter().any(|(_, store)| host.health.is_peer_full(*store));
         host.health.is_full() || full_peer && !self.raft.is_quorum(&|id| store_of(id).is_some_and(has_space))
     }
 

@@ -84,7 +84,7 @@ impl Requests {
         match outcome {
             Outcome::Done(Answer::NeverRuns) if routed.in_question.is_some() => {
                 self.release_session(&routed);
-                self.ordering_queues.never_ran(routed);
+                self.queues.never_ran(routed);
             }
             Outcome::Working(_) => unreachable!("it ends no attempt"),
             Outcome::TooLong(bytes) => self.defer(host, routed, bytes),
@@ -95,31 +95,31 @@ impl Requests {
             // Certainly not proposed, so retry. The retry is immediate if the answer names another leader.
             Outcome::NotLeader { leader } => {
                 let hint = leader.filter(|leader| *leader != from && *leader != host.id());
-                self.ordering_queues.returned(routed, hint);
+                self.queues.returned(routed, hint);
             }
             // Update the shard map before retrying.
-            Outcome::StaleEpoch { shards, .. } => host.pending_actions.tell_requests(RequestEvent::Moved {
+            Outcome::StaleEpoch { shards, .. } => host.actions.tell_requests(RequestEvent::Moved {
                 routed: Box::new(routed),
                 reported: shards,
                 by: from,
             }),
-            Outcome::Busy => self.ordering_queues.returned(routed, None),
+            Outcome::Busy => self.queues.returned(routed, None),
             Outcome::DiskFull if routed.unsure.is_none() => {
                 self.conclude(host, &routed, ClientOutcome::NotApplied(Refusal::DiskFull));
             }
             // An earlier attempt may have been applied, so ask the shard. If it was not, the next attempt is refused
             // with this reason.
-            Outcome::DiskFull => self.ordering_queues.returned_as_question(routed),
+            Outcome::DiskFull => self.queues.returned_as_question(routed),
             // The script will be sent to the coordinator under another session, so first make sure that no earlier
             // attempt can still run (Q3).
             Outcome::LeavesSlot if routed.unsure.is_some() && routed.own_session.is_some() => {
-                self.ordering_queues.returned_as_question(routed)
+                self.queues.returned_as_question(routed)
             }
             Outcome::LeavesSlot => self.refuse(host, &routed, Refusal::LeavesSlot),
             Outcome::Late { silent } => {
                 self.refuse(host, &routed, silent.map_or(Refusal::Behind, Refusal::NoLeader))
             }
-            Outcome::Superseded => self.ordering_queues.returned(routed, None),
+            Outcome::Superseded => self.queues.returned(routed, None),
             Outcome::Session(refusal) => self.session_refused(host, routed, refusal),
             Outcome::Unknown(UnknownReason::Forgotten) if routed.may_change_session() => {
                 // There was no other attempt, and this one did not run.
@@ -137,7 +137,7 @@ impl Requests {
                 if is_write {
                     routed.unsure = Some(reason);
                 }
-                self.ordering_queues.returned(routed, None);
+                self.queues.returned(routed, None);
             }
         }
     }
@@ -180,7 +180,7 @@ impl Requests {
         if let (Some(shard), Some(session)) = (routed.own_session.take(), routed.request.session.take()) {
             self.own.refused(shard, &session, from_future);
         }
-        self.ordering_queues.returned(routed, None);
+        self.queues.returned(routed, None);
     }
 
     /// Completes a request that was in flight.
@@ -194,7 +194,7 @@ impl Requests {
         self.release_session(routed);
         let outcome = match routed.unsure {
             Some(reason) => {
-                self.ordering_queues.decided(&routed.ticket());
+                self.queues.decided(&routed.ticket());
                 ClientOutcome::Unknown(reason)
             }
             None => ClientOutcome::NotApplied(refusal),
@@ -229,17 +229,17 @@ impl Requests {
         let leader = leader.filter(|_| {
             model::unsplittables::of_body(body).is_none() || shards.dedicated_place(body).is_some()
         });
-        self.ordering_queues.returned(routed, leader);
+        self.queues.returned(routed, leader);
     }
 
     /// Whether this is a read that must not be answered yet, because an earlier request of its connection is waiting
     /// for a retry.
     pub(crate) fn is_premature(&self, routed: &Routed) -> bool {
-        self.ordering_queues.is_premature(&routed.ticket())
+        self.queues.is_premature(&routed.ticket())
     }
 
     /// Queues a request that was not proposed, to be retried at the next tick or leader change.
     pub(crate) fn not_proposed(&mut self, routed: Routed) {
-        self.ordering_queues.returned(routed, None);
+        self.queues.returned(routed, None);
     }
 }

@@ -24,7 +24,7 @@ impl Requests {
             target: request.target,
             bytes,
         });
-        self.ordering_queues.defer(routed);
+        self.queues.defer(routed);
     }
 
     /// Whether a read in flight follows a deferred one, and so should be deferred too. If it were simply retried, the
@@ -35,7 +35,7 @@ impl Requests {
         routed.room != AnswerLimit::Any
             && self.is_premature(routed)
             && self
-                .ordering_queues
+                .queues
                 .first(routed.ticket().ordering_queue)
                 .is_some_and(was_deferred)
     }
@@ -46,7 +46,7 @@ impl Requests {
         if self.follows_deferred(&routed) {
             self.defer(host, routed, bytes);
         } else {
-            self.ordering_queues.wait_again(routed);
+            self.queues.wait_again(routed);
         }
     }
 
@@ -83,7 +83,7 @@ impl Requests {
     }
 
     pub(crate) fn resume(&mut self, read: Deferred, bytes_max: u32) {
-        self.ordering_queues.resume(read, bytes_max);
+        self.queues.resume(read, bytes_max);
     }
 
     /// Extends the deadlines of deferred reads, and fails those that the driver no longer wants.
@@ -94,9 +94,9 @@ impl Requests {
         is_wanted: impl Fn(RequestId) -> bool,
     ) {
         let is_left = |routed: &Routed| routed.room == AnswerLimit::Deferred && !is_wanted(routed.request.id);
-        for queue in self.ordering_queues.waiting_keys() {
-            if self.ordering_queues.renew(queue, now_us) && self.ordering_queues.waiting(queue).any(is_left) {
-                for routed in self.ordering_queues.extract(queue, is_left) {
+        for queue in self.queues.waiting_keys() {
+            if self.queues.renew(queue, now_us) && self.queues.waiting(queue).any(is_left) {
+                for routed in self.queues.extract(queue, is_left) {
                     self.end_waiting(host, &routed, Refusal::Behind);
                 }
             }

@@ -26,7 +26,7 @@ impl Requests {
         else {
             unreachable!("a follower was chosen for a read of {place:?}")
         };
-        self.ordering_queues.sent(&routed.ticket(), follower);
+        self.queues.sent(&routed.ticket(), follower);
         let (id, worker) = (self.next_forward(), host.worker());
         let read = Box::new(FollowerRead {
             worker: worker.number,
@@ -39,8 +39,7 @@ impl Requests {
             may_be_stale: routed.request.read_from == ReadFrom::Stale,
         });
         if worker.has(shard) {
-            host.pending_actions
-                .tell_requests(RequestEvent::ForFollower(read));
+            host.actions.tell_requests(RequestEvent::ForFollower(read));
         } else {
             host.team.tell(worker.of(shard), Note::FollowerRead(read));
         }
@@ -68,6 +67,6 @@ impl Requests {
         // A cluster-mode client chose a valid node. Forward the read, since a redirect would make the client reload its
         // slot map.
         (routed.request.read_from, routed.request.mode) = (ReadFrom::Leader, RouteMode::Proxy);
-        self.ordering_queues.wait_again(routed);
+        self.queues.wait_again(routed);
     }
 }

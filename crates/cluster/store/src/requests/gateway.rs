@@ -94,7 +94,7 @@ pub(crate) struct Requests {
     /// Large responses that overtook those to earlier reads, by forward id; see `deferring`.
     pub(super) early: BTreeMap<u64, (StoreId, Response)>,
     /// Orders each connection's requests, and holds those that are waiting.
-    pub(super) ordering_queues: OrderingQueues,
+    pub(super) queues: OrderingQueues,
     pub(super) own: OwnSessions,
 }
 
@@ -107,7 +107,7 @@ impl Requests {
             last_order: 0,
             forwards: BTreeMap::new(),
             early: BTreeMap::new(),
-            ordering_queues: OrderingQueues::default(),
+            queues: OrderingQueues::default(),
             own: OwnSessions::new([seed.wrapping_add(worker.number as u64), process, store.0]),
         }
     }
@@ -119,11 +119,11 @@ impl Requests {
 
     /// Whether a request that waited may be sent now.
     pub(crate) fn has_ready(&self) -> bool {
-        self.ordering_queues.has_ready()
+        self.queues.has_ready()
     }
 
     pub(crate) fn free_buffers(&mut self) {
-        self.ordering_queues.free_buffers();
+        self.queues.free_buffers();
     }
 
     /// The sessions that this node has opened itself.
@@ -179,9 +179,9 @@ impl Requests {
         let ticket = routed.ticket();
         let to = self.store_to_ask(host, shards, place, &ticket);
         let to = follower_for(host, shards, place, to, &routed.request).or(to);
-        match self.ordering_queues.arrive(&ticket, to) {
+        match self.queues.arrive(&ticket, to) {
             Verdict::Wait => {
-                self.ordering_queues.wait(*routed);
+                self.queues.wait(*routed);
                 None
             }
             verdict => self.dispatch(host, shards, times, place, to, (routed, verdict)),
@@ -191,7 +191,7 @@ impl Requests {
     /// Whether an ordering queue has requests in flight or waiting.
     #[inline]
     pub(crate) fn has_ordering_queue(&self, ordering_queue: OrderingQueueKey) -> bool {
-        self.ordering_queues.has(ordering_queue)
+        self.queues.has(ordering_queue)
     }
 
     /// Fast path: registers a write that the caller hands directly to a local leader. Returns `None` if the write would
@@ -210,8 +210,7 @@ impl Requests {
             write: true,
             settles: false,
         };
-        if self.under_way >= host.options.requests_max || !self.ordering_queues.try_write(&ticket, host.id())
-        {
+        if self.under_way >= host.options.requests_max || !self.queues.try_write(&ticket, host.id()) {
             return None;
         }
         self.under_way += 1;
@@ -231,7 +230,7 @@ impl Requests {
             Place::Here(at) => self.place_of_leader(host, shards, at, ticket),
             Place::Elsewhere(shard) => {
                 let is_reachable = |store| store != host.id() && host.peers.is_up(store);
-                let hint = self.ordering_queues.hint(ticket.ordering_queue);
+                let hint = self.queues.hint(ticket.ordering_queue);
                 match shards.neighbor(shard).map(|neighbor| neighbor.leader) {
                     Some(leader) if leader == Some(host.id()) => leader,
                     Some(leader) => hint.or(leader).filter(|store| is_reachable(*store)),
@@ -255,7 +254,7 @@ impl Requests {
             replica.leader_store()
         };
         // The store that bounced this queue's requests may know of a newer leader than the local replica does.
-        let hint = self.ordering_queues.hint(ticket.ordering_queue);
+        let hint = self.queues.hint(ticket.ordering_queue);
         hint.or(known)
             .filter(|store| *store != own && host.peers.is_up(*store))
     }
@@ -273,12 +272,12 @@ impl Requests {
     ) -> Option<ForLeader> {
         let ticket = routed.ticket();
         if verdict == Verdict::Overtaken && routed.settle() {
-            self.ordering_queues.wait(*routed);
+            self.queues.wait(*routed);
             return None;
         }
         let (Some(to), Some(place), Verdict::Go { in_order }) = (to, place, verdict) else {
             self.end_waiting(host, &routed, Refusal::Overtaken);
-            self.ordering_queues.examined(ticket.ordering_queue);
+            self.queues.examined(ticket.ordering_queue);
             return None;
         };
         let is_as_it_was = |version: u64| {
@@ -288,7 +287,7 @@ impl Requests {
         };
         if routed.version.is_some_and(|version| !is_as_it_was(version)) {
             self.end_waiting(host, &routed, Refusal::ShardSplit);
-            self.ordering_queues.examined(ticket.ordering_queue);
+            self.queues.examined(ticket.ordering_queue);
             return None;
         }
         if ticket.settles && !host.knows(Feature::CrossShard) {
@@ -301,7 +300,7 @@ impl Requests {
                 self.give_session(host, shards, times, place, &mut routed);
             }
             if let Place::Here(at) = place {
-                self.ordering_queues.sent(&ticket, to);
+                self.queues.sent(&ticket, to);
                 return Some(ForLeader::new(at, in_order, routed));
             }
         } else if follower_for(host, shards, Some(place), Some(to), &routed.request).is_some() {
@@ -315,7 +314,7 @@ impl Requests {
                 None => ClientOutcome::Redirect { leader: to },
             };
             self.reply(host, ticket.id, outcome);
-            self.ordering_queues.examined(ticket.ordering_queue);
+            self.queues.examined(ticket.ordering_queue);
             return None;
         } else {
             self.give_session(host, shards, times, place, &mut routed);
@@ -351,7 +350,7 @@ impl Requests {
                 self.timeout_refusal(host, shards, &routed)
             };
             self.end_waiting(host, &routed, refusal);
-            self.ordering_queues.examined(routed.ticket().ordering_queue);
+            self.queues.examined(routed.ticket().ordering_queue);
             return;
         }
         let mut timeout_us = routed.deadline_us.saturating_sub(times.mono_us);
@@ -360,7 +359,7 @@ impl Requests {
             timeout_us = timeout_us.saturating_sub(reserve_us);
             host.counters.forwards += 1;
         }
-        self.ordering_queues.sent(&routed.ticket(), to);
+        self.queues.sent(&routed.ticket(), to);
         let id = self.next_forward();
         // Use the epoch that the other worker has. Other stores may have reported a split that it has not applied, and
         // it would keep refusing the newer epoch.
@@ -442,18 +441,18 @@ impl Requests {
         times: Times,
     ) -> Vec<ForLeader> {
         let mut here = Vec::new();
-        while self.ordering_queues.has_ready() {
-            for ordering_queue in self.ordering_queues.take_ready() {
-                while let Some(first) = self.ordering_queues.first(ordering_queue) {
+        while self.queues.has_ready() {
+            for ordering_queue in self.queues.take_ready() {
+                while let Some(first) = self.queues.first(ordering_queue) {
                     let place = shards.place_for(&first.request);
                     let to = self.store_to_ask(host, shards, place, &first.ticket());
                     let to = follower_for(host, shards, place, to, &first.request).or(to);
-                    let Some((routed, verdict)) = self.ordering_queues.take_first(ordering_queue, to) else {
+                    let Some((routed, verdict)) = self.queues.take_first(ordering_queue, to) else {
                         break;
                     };
                     here.extend(self.dispatch(host, shards, times, place, to, (Box::new(routed), verdict)));
                 }
-                self.ordering_queues.examined(ordering_queue);
+                self.queues.examined(ordering_queue);
             }
         }
         here
@@ -463,7 +462,7 @@ impl Requests {
     #[inline]
     pub(crate) fn finish(&mut self, host: &mut Host, ticket: &Ticket, outcome: ClientOutcome) {
         let effect = matches!(outcome, ClientOutcome::Done(_) | ClientOutcome::Unknown(_));
-        self.ordering_queues.ended(ticket, effect);
+        self.queues.ended(ticket, effect);
         self.reply(host, ticket.id, outcome);
     }
 
@@ -471,7 +470,7 @@ impl Requests {
     pub(super) fn reply(&mut self, host: &mut Host, id: RequestId, outcome: ClientOutcome) {
         self.under_way = self.under_way.saturating_sub(1);
         if id.is_own() {
-            host.pending_actions.own_reply(id, outcome);
+            host.actions.own_reply(id, outcome);
         } else {
             host.out.replies.push((id, outcome));
         }
@@ -501,12 +500,8 @@ impl Requests {
     pub(crate) fn peer_down(&mut self, host: &mut Host, store: StoreId) {
         for forward in self.take_forwards(|forward| forward.to == store) {
             // A write may have been proposed.
-            self.attempt_ended(
-                host,
-                forward.routed,
-                store,
-                Outcome::Unknown(UnknownReason::ConnectionLost),
-            );
+            let outcome = Outcome::Unknown(UnknownReason::ConnectionLost);
+            self.attempt_ended(host, forward.routed, store, outcome);
         }
     }
 
@@ -527,8 +522,8 @@ impl Requests {
 
     /// Fails all requests, because the node is stopping before it has drained.
     pub(crate) fn abandon(&mut self, host: &mut Host) {
-        for ordering_queue in self.ordering_queues.waiting_keys() {
-            for routed in self.ordering_queues.extract(ordering_queue, |_| true) {
+        for ordering_queue in self.queues.waiting_keys() {
+            for routed in self.queues.extract(ordering_queue, |_| true) {
                 self.end_waiting(host, &routed, Refusal::ShuttingDown);
             }
         }

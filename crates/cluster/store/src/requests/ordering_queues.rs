@@ -147,13 +147,15 @@ pub(crate) struct OrderingQueues {
 }
 
 impl OrderingQueues {
+    #[inline(always)]
+    fn get_or_create(&mut self, key: OrderingQueueKey) -> &mut OrderingQueue {
+        self.queues.entry(key).or_insert_with(OrderingQueue::new)
+    }
+
     /// Whether a new request may be sent to its leader at `to`.
     #[inline]
     pub(crate) fn arrive(&mut self, ticket: &Ticket, to: Option<StoreId>) -> Verdict {
-        let queue = self
-            .queues
-            .entry(ticket.ordering_queue)
-            .or_insert_with(OrderingQueue::new);
+        let queue = self.get_or_create(ticket.ordering_queue);
         // Rule 3.
         if queue.waiting.is_empty() {
             queue.check(ticket, to)
@@ -165,10 +167,7 @@ impl OrderingQueues {
     /// If a new write may be sent to `to` now, records it as in flight and returns true.
     #[inline]
     pub(crate) fn try_write(&mut self, ticket: &Ticket, to: StoreId) -> bool {
-        let queue = self
-            .queues
-            .entry(ticket.ordering_queue)
-            .or_insert_with(OrderingQueue::new);
+        let queue = self.get_or_create(ticket.ordering_queue);
         let may_send =
             queue.waiting.is_empty() && matches!(queue.check(ticket, Some(to)), Verdict::Go { .. });
         if may_send {
@@ -236,20 +235,14 @@ impl OrderingQueues {
 
     /// Records that a request was sent to `to`.
     pub(crate) fn sent(&mut self, ticket: &Ticket, to: StoreId) {
-        let queue = self
-            .queues
-            .entry(ticket.ordering_queue)
-            .or_insert_with(OrderingQueue::new);
+        let queue = self.get_or_create(ticket.ordering_queue);
         debug_assert!(
             !queue.is_busy() || queue.at == to && (ticket.settles || queue.newest <= ticket.order),
             "request {} leaves its ordering queue's order",
             ticket.id.0
         );
-        *(if ticket.write {
-            &mut queue.writes
-        } else {
-            &mut queue.reads
-        }) += 1;
+        queue.writes += u32::from(ticket.write);
+        queue.reads += u32::from(!ticket.write);
         queue.at = to;
         if ticket.settles {
             queue.questions += 1;
@@ -265,11 +258,8 @@ impl OrderingQueues {
             return;
         };
         let queue = found.get_mut();
-        *(if ticket.write {
-            &mut queue.writes
-        } else {
-            &mut queue.reads
-        }) -= 1;
+        queue.writes -= u32::from(ticket.write);
+        queue.reads -= u32::from(!ticket.write);
         queue.questions -= u32::from(ticket.settles);
         if effect {
             queue.decided = queue.decided.max(ticket.order);

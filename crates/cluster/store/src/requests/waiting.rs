@@ -38,13 +38,13 @@ impl Requests {
         self.retry_elsewhere(host, |forward| {
             forward.shard == shard && forward.deposed.is_some() && !forward.routed.ticket().write
         });
-        for queue in self.ordering_queues.waiting_keys() {
+        for queue in self.queues.waiting_keys() {
             let waits = self
-                .ordering_queues
+                .queues
                 .first(queue)
                 .is_some_and(|first| shards.shard_of(&first.request) == Some(shard));
             if waits {
-                self.ordering_queues.release(queue);
+                self.queues.release(queue);
             }
         }
     }
@@ -59,7 +59,7 @@ impl Requests {
 
     /// The key spaces for which requests wait, perhaps because they do not exist yet.
     pub(crate) fn awaited_key_spaces(&self) -> impl Iterator<Item = OnDemand> {
-        self.ordering_queues
+        self.queues
             .waiting_keys()
             .into_iter()
             .filter_map(|queue| match queue.target {
@@ -81,7 +81,7 @@ impl Requests {
     /// Answers requests that have reached their deadline or waited too long for a leader, and tries the others again.
     pub(crate) fn tick(&mut self, host: &mut Host, shards: &Shards, times: Times) {
         self.end_late_forwards(host, shards, times);
-        for queue in self.ordering_queues.waiting_keys() {
+        for queue in self.queues.waiting_keys() {
             let outage = self.outage_of_queue(host, shards, times, queue);
             let is_late = |routed: &Routed| {
                 host.deadlines.is_late(routed.deadline_us, times.mono_us)
@@ -89,7 +89,7 @@ impl Requests {
                     || self.has_waited_too_long(host, times, outage, routed)
             };
             let late: BTreeSet<u64> = self
-                .ordering_queues
+                .queues
                 .waiting(queue)
                 .filter(|routed| is_late(routed))
                 .map(|routed| routed.order)
@@ -97,16 +97,13 @@ impl Requests {
             if late.is_empty() {
                 continue;
             }
-            for routed in self
-                .ordering_queues
-                .extract(queue, |routed| late.contains(&routed.order))
-            {
+            for routed in self.queues.extract(queue, |routed| late.contains(&routed.order)) {
                 let refusal = self.timeout_refusal(host, shards, &routed);
                 self.end_waiting(host, &routed, refusal);
             }
         }
-        for queue in self.ordering_queues.waiting_keys() {
-            self.ordering_queues.release(queue);
+        for queue in self.queues.waiting_keys() {
+            self.queues.release(queue);
         }
     }
 
@@ -164,10 +161,10 @@ impl Requests {
         times: Times,
         queue: OrderingQueueKey,
     ) -> Option<Outage> {
-        match shards.place_for(&self.ordering_queues.first(queue)?.request)? {
+        match shards.place_for(&self.queues.first(queue)?.request)? {
             Place::Here(at) => shards[at].outage(),
             Place::Elsewhere(shard) if shards.is_in_store(shard) => shards.outage_of(shard),
-            Place::Elsewhere(shard) => self.ordering_queues.is_idle(queue).then(|| {
+            Place::Elsewhere(shard) => self.queues.is_idle(queue).then(|| {
                 let has_majority = shards
                     .reach_elsewhere(host, shard)
                     .is_some_and(|(reachable, of)| 2 * reachable > of);

@@ -1,6 +1,6 @@
-//! The list of replicas that are awake, that is, not hibernating. Per-tick and per-turn work visits only these, so idle
-//! shards cost almost nothing. Work that must eventually reach hibernating replicas too visits a few at a time
-//! (`visit_hibernating`).
+//! The list of replicas that are awake, that is, not hibernating. The work of each tick and each event-loop iteration
+//! visits only these, so idle shards cost almost nothing. Work that must eventually reach hibernating replicas too
+//! visits a few at a time (`visit_hibernating`).
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ const VISITS_PER_STEP: usize = 16;
 impl Shards {
     /// The indexes of the awake replicas, ascending.
     #[inline]
-    pub(crate) fn awake_places(&self) -> &[usize] {
+    pub(crate) fn awake_indexes(&self) -> &[usize] {
         &self.awake
     }
 
@@ -27,6 +27,8 @@ impl Shards {
     }
 
     pub(crate) fn awake_mut(&mut self) -> impl Iterator<Item = &mut Replica> {
+        // `nth` skips the hibernating replicas between two awake ones; `next` is the index of the first in `rest`.
+        // Indexing would not do, because the borrow checker cannot see that the indexes differ.
         let (mut rest, mut next) = (self.replicas.iter_mut(), 0);
         self.awake
             .iter()
@@ -61,7 +63,8 @@ impl Shards {
         }
     }
 
-    /// Bytes that all replicas have applied since the engine was last asked to become durable.
+    /// Bytes that all replicas have applied since the last `durability_requested`, whether or not that request has
+    /// completed.
     pub(crate) fn bytes_since_durable(&self) -> u64 {
         self.hibernating_bytes + self.awake().map(Replica::bytes_since_durable).sum::<u64>()
     }

@@ -99,7 +99,7 @@ impl Shards {
         // An older report may come from members that a forced recovery has left behind.
         let is_current = info.epoch.conf_ver >= own.conf_ver;
         if info.membership.has_removed(replica.descriptor().replica) && is_current {
-            host.pending_actions.remove_replica(shard, info);
+            host.actions.remove_replica(shard, info);
             return false;
         }
         if let Some((theirs, _)) = members.iter().find(|(_, on)| *on == from)
@@ -127,8 +127,7 @@ impl Shards {
             .membership
             .has_removed(replica.descriptor().replica);
         if let Some(info) = replica.info().filter(|_| is_removed) {
-            host.pending_actions
-                .remove_replica(replica.descriptor().shard, info);
+            host.actions.remove_replica(replica.descriptor().shard, info);
         }
     }
 }

@@ -286,8 +286,8 @@ impl Snapshots {
             .sending
             .iter()
             .filter_map(|((shard, peer), sending)| {
-                let patience = STALL_TICKS + sending.travel_ticks;
-                let stalls = sending.chunks.is_stalled(patience, ticks);
+                let timeout_ticks = STALL_TICKS + sending.travel_ticks;
+                let stalls = sending.chunks.is_stalled(timeout_ticks, ticks);
                 if let Some(requester) = sending.requester {
                     let given_up = stalls || !follows(shards, requester);
                     return given_up.then_some(((*shard, *peer), false));
@@ -317,8 +317,8 @@ impl Snapshots {
             }
         }
         self.send_again(host, |sending, ticks| {
-            let patience = RESEND_TICKS + sending.travel_ticks;
-            sending.chunks.may_be_lost(patience, ticks)
+            let timeout_ticks = RESEND_TICKS + sending.travel_ticks;
+            sending.chunks.may_be_lost(timeout_ticks, ticks)
         })?;
         self.send_keepalives(host);
         // Continues snapshots that the rate limit has delayed.

@@ -260,14 +260,8 @@ impl Snapshots {
                 self.waiting.remove(&key);
                 self.sending.remove(&key);
                 report(host, requester, SnapshotState::Sending);
-                self.begin_sending(
-                    host,
-                    shards,
-                    at,
-                    (key.1, to),
-                    requester.request.term,
-                    Some(requester),
-                )
+                let term = requester.request.term;
+                self.begin_sending(host, shards, at, (key.1, to), term, Some(requester))
             }
         }
     }

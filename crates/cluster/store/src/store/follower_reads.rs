@@ -18,7 +18,7 @@ use quorate_storage::engine::EngineError;
 
 use super::parts::Parts;
 use super::read_queue::{ReadQueue, Reader};
-use crate::api::{ClientOutcome, ClientRequest, ReadFrom, RequestId, Requester, RouteMode, Target};
+use crate::api::{ClientOutcome, ClientRequest, RequestId, Requester, Target};
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::model::{self, Served};
@@ -29,7 +29,7 @@ use crate::shards::Shards;
 use crate::time::Times;
 
 /// Ticks after which reads go to the leader, because their request was lost or the replica lags.
-const PATIENCE_TICKS: u64 = 3;
+const TIMEOUT_TICKS: u64 = 3;
 
 /// The reads that replicas of this worker are to serve as followers.
 #[derive(Default)]
@@ -101,20 +101,13 @@ impl FollowerReads {
             self.waiting.entry(shard).or_default().push_back(Batch {
                 request: id,
                 asked_us: times.mono_us,
-                until_tick: parts.host.ticks() + PATIENCE_TICKS,
+                until_tick: parts.host.ticks() + TIMEOUT_TICKS,
                 index: None,
                 reads,
             });
-            ClientRequest {
-                id,
-                stream: id.0,
-                target: Target::Shard(shard),
-                body: ForwardBody::Read(Query::ReadIndex),
-                session: None,
-                mode: RouteMode::Proxy,
-                read_from: ReadFrom::Leader,
-                timeout_ms: (PATIENCE_TICKS * parts.host.options.tick_us / 1000) as u32,
-            }
+            let body = ForwardBody::Read(Query::ReadIndex);
+            let timeout_ms = (TIMEOUT_TICKS * parts.host.options.tick_us / 1000) as u32;
+            ClientRequest::own(id, Target::Shard(shard), body, timeout_ms)
         };
         Ok(by_shard.into_iter().map(ask).collect())
     }

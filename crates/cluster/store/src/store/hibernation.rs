@@ -90,8 +90,8 @@ impl Hibernation {
         times: Times,
         steady_ms: u64,
     ) -> Result<(), StoreError> {
-        let patience = u64::from(host.options.election_ticks).saturating_sub(1);
-        let tick = host.ticks().saturating_sub(patience);
+        let timeout_ticks = u64::from(host.options.election_ticks).saturating_sub(1);
+        let tick = host.ticks().saturating_sub(timeout_ticks);
         for source in self
             .sources
             .values_mut()
@@ -107,8 +107,8 @@ impl Hibernation {
             self.wake(host, shards, times, shard)?;
         }
         // Backwards, because a replica that hibernates leaves the list.
-        for nth in (0..shards.awake_places().len()).rev() {
-            let at = shards.awake_places()[nth];
+        for nth in (0..shards.awake_indexes().len()).rev() {
+            let at = shards.awake_indexes()[nth];
             self.try_to_hibernate(host, shards, times, steady_ms, at)?;
         }
         self.send_heartbeats(host);

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use quorate_proto::{Answer, BatchId, Finish, ForwardBody, Op, Query};
 use quorate_request::COORDINATOR_SLOT;
 
-use crate::api::{ClientOutcome, ClientRequest, ReadFrom, RequestId, Requester, RouteMode, Target};
+use crate::api::{ClientOutcome, ClientRequest, RequestId, Requester, Target};
 use crate::host::Host;
 use crate::replica::Replica;
 use crate::shards::Shards;
@@ -34,16 +34,9 @@ impl InDoubt {
                 self.count += 1;
                 let id = Requester::InDoubt.id(self.count);
                 self.asked.insert(id, batch);
-                questions.push(ClientRequest {
-                    id,
-                    stream: id.0,
-                    target: Target::Slot(COORDINATOR_SLOT),
-                    body: ForwardBody::Read(Query::Decision(batch)),
-                    session: None,
-                    mode: RouteMode::Proxy,
-                    read_from: ReadFrom::Leader,
-                    timeout_ms: TIMEOUT_MS,
-                });
+                let body = ForwardBody::Read(Query::Decision(batch));
+                let target = Target::Slot(COORDINATOR_SLOT);
+                questions.push(ClientRequest::own(id, target, body, TIMEOUT_MS));
             }
         }
         questions

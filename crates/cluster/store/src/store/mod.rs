@@ -160,15 +160,12 @@ impl Store {
             Input::Register(registration) => {
                 self.control.client.set_registration(&mut self.host, registration);
             }
-            Input::AskController { id, command } => self
-                .host
-                .pending_actions
-                .ask_controller(command, Purpose::Driver(id)),
+            Input::AskController { id, command } => {
+                self.host.actions.ask_controller(command, Purpose::Driver(id))
+            }
             Input::ChangeUsers { id, change, table } => {
                 let command = ControlCommand::SetUsers { change, table };
-                self.host
-                    .pending_actions
-                    .ask_controller(command, Purpose::Users(id));
+                self.host.actions.ask_controller(command, Purpose::Users(id));
             }
             Input::Subscribers { topic, count } => self.with_pubsub(times, |pubsub, host, here| {
                 pubsub.subscribed(host, here, topic, count)
@@ -207,7 +204,7 @@ impl Store {
     #[inline]
     fn run_queues(&mut self, times: Times) -> Result<(), StoreError> {
         // Most inputs leave none.
-        if self.host.pending_actions.is_empty() && self.host.durability.is_idle() {
+        if self.host.actions.is_empty() && self.host.durability.is_idle() {
             return Ok(());
         }
         self.drain_queues(times)
@@ -218,11 +215,11 @@ impl Store {
         loop {
             if let Some((shard, next)) = self.host.durability.next_after_batch() {
                 self.take_step(times, shard, next)?;
-            } else if let Some(event) = self.host.pending_actions.next_request_event() {
+            } else if let Some(event) = self.host.actions.next_request_event() {
                 self.take_request_event(event);
-            } else if let Some(shard) = self.host.pending_actions.next_obsolete_snapshot() {
+            } else if let Some(shard) = self.host.actions.next_obsolete_snapshot() {
                 self.snapshots.forget(&mut self.host, shard);
-            } else if let Some(commands) = self.host.pending_actions.take_controller_commands() {
+            } else if let Some(commands) = self.host.actions.take_controller_commands() {
                 for command in commands {
                     let own = self.requests.own_sessions();
                     let client = &mut self.control.client;
@@ -230,9 +227,9 @@ impl Store {
                         self.client(times, request)?;
                     }
                 }
-            } else if let Some(replies) = self.host.pending_actions.take_own_replies() {
+            } else if let Some(replies) = self.host.actions.take_own_replies() {
                 self.take_own_answers(times, replies)?;
-            } else if let Some(instructions) = self.host.pending_actions.take_instructions() {
+            } else if let Some(instructions) = self.host.actions.take_instructions() {
                 for instruction in instructions {
                     let (host, shards) = (&mut self.host, &mut self.shards);
                     match instruction {
@@ -253,7 +250,7 @@ impl Store {
                     }
                 }
             } else if !self.to_apply.has_work(&self.host.options)
-                && let Some(removed) = self.host.pending_actions.take_to_remove()
+                && let Some(removed) = self.host.actions.take_to_remove()
             {
                 // Entries that this turn can apply go first.
                 for (shard, info) in removed {
@@ -502,7 +499,7 @@ impl Store {
             self.shards[at].give_up_writes(&mut self.host, UnknownReason::ShuttingDown);
             self.interrupt_replica(at, Interruption::Shutdown);
         }
-        while let Some(event) = self.host.pending_actions.next_request_event() {
+        while let Some(event) = self.host.actions.next_request_event() {
             self.take_request_event(event);
         }
         self.requests.abandon(&mut self.host);

@@ -176,7 +176,7 @@ impl Store {
             let replica = self.open_replica(descriptor, log)?;
             let is_removed = is_dead || replica.descriptor().membership.has_removed(own);
             if let Some(info) = replica.info().filter(|_| is_removed) {
-                self.host.pending_actions.remove_replica(shard, info);
+                self.host.actions.remove_replica(shard, info);
             }
             if replica.is_being_rebuilt() && !replica.is_initialized() {
                 registry.add_orphan(shard, own, replica.raft.term());
@@ -254,14 +254,8 @@ impl Store {
         // The term of a forced configuration may not be in the log yet.
         let forced = Forced::load(&*self.host.engine, shard)?;
         hard_state = forced.map_or(hard_state, |forced| forced.raise(hard_state));
-        let raft = new_core(
-            &self.host.options,
-            &descriptor,
-            applied,
-            hard_state,
-            log.base,
-            log.entries,
-        )?;
+        let options = &self.host.options;
+        let raft = new_core(options, &descriptor, applied, hard_state, log.base, log.entries)?;
         if descriptor.is_new || applied.index == Index(0) {
             let next = Next::FinishCreation(descriptor.replica);
             self.host.durability.after_log(LogToken(1), shard, next);

@@ -169,13 +169,10 @@ impl Store {
             }
             PeerMessage::Raft(envelope) => return self.step(times, from, envelope),
             PeerMessage::CoalescedHeartbeat(heartbeat) => {
-                return self.hibernation.take_heartbeat(
-                    &mut self.host,
-                    &mut self.shards,
-                    times,
-                    from,
-                    &heartbeat,
-                );
+                let (host, shards) = (&mut self.host, &mut self.shards);
+                return self
+                    .hibernation
+                    .take_heartbeat(host, shards, times, from, &heartbeat);
             }
             PeerMessage::Request(request) => return self.forwarded(times, from, request, None),
             PeerMessage::LimitedRead { bytes_max, request } => {
@@ -218,12 +215,12 @@ impl Store {
             // The driver has the connections, and takes these itself.
             PeerMessage::Clients(_) | PeerMessage::Circuit(_) => {}
             PeerMessage::Atomic(is_on) => self.control.take_atomic(host, shards, from, is_on)?,
-            PeerMessage::FirstRegion(first) => host.pending_actions.instruct(Instruction::FirstRegion(first)),
+            PeerMessage::FirstRegion(first) => host.actions.instruct(Instruction::FirstRegion(first)),
             PeerMessage::Recover(recovery) => host
-                .pending_actions
+                .actions
                 .instruct(Instruction::Recover(recovery, UnsplittableSet::NONE)),
             PeerMessage::RecoverWithout { recovery, databases } => {
-                host.pending_actions
+                host.actions
                     .instruct(Instruction::Recover(recovery, UnsplittableSet(databases)));
             }
         }

@@ -27,8 +27,8 @@ impl Store {
         self.hibernation
             .tick(&mut self.host, &mut self.shards, times, now_ms)?;
         self.visit_hibernating();
-        for nth in 0..self.shards.awake_places().len() {
-            let at = self.shards.awake_places()[nth];
+        for nth in 0..self.shards.awake_indexes().len() {
+            let at = self.shards.awake_indexes()[nth];
             self.tick_core(times, at)?;
             let (host, shards) = (&mut self.host, &mut self.shards);
             shards[at].lag_tick(host.options.election_ticks, |store| host.peers.is_up(store));

@@ -152,8 +152,8 @@ impl Store {
 
     pub(super) fn log_written(&mut self, times: Times, token: LogToken) -> Result<(), StoreError> {
         self.host.health.log_written(token);
-        for nth in 0..self.shards.awake_places().len() {
-            let at = self.shards.awake_places()[nth];
+        for nth in 0..self.shards.awake_indexes().len() {
+            let at = self.shards.awake_indexes()[nth];
             if self.shards[at].raft.awaits_log() {
                 self.log_written_of(times, at, token)?;
             }
@@ -266,11 +266,7 @@ impl Store {
     /// applied, and then they are answered (O1).
     pub(super) fn interrupt_replica(&mut self, at: usize, cause: Interruption) {
         self.shards[at].interrupt(&mut self.host, cause);
-        drop_split_plan(
-            &mut self.host,
-            &mut self.shards,
-            at,
-            cause.outcome(Progress::NotProposed),
-        );
+        let outcome = cause.outcome(Progress::NotProposed);
+        drop_split_plan(&mut self.host, &mut self.shards, at, outcome);
     }
 }

@@ -81,10 +81,8 @@ impl Store {
             }
             Note::Replicas(changes) => self.neighbors_changed(&changes),
             Note::Report(report) => self.control.take_report(host, message.from, *report),
-            Note::Order(order) => host.pending_actions.instruct(Instruction::Order(*order)),
-            Note::Recover(recovery, apart) => host
-                .pending_actions
-                .instruct(Instruction::Recover(recovery, apart)),
+            Note::Order(order) => host.actions.instruct(Instruction::Order(*order)),
+            Note::Recover(recovery, apart) => host.actions.instruct(Instruction::Recover(recovery, apart)),
             Note::FollowerRead(read) => self.follower_reads.add(*read),
             Note::FollowerAnswer(id, outcome) => self.requests.follower_answered(host, id, outcome),
             Note::NewReplica(new_replica) => start_new_replica(host, &mut self.shards, *new_replica)?,

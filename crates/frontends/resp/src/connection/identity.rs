@@ -22,7 +22,7 @@ pub(crate) struct Identity {
     pub(crate) peer: String,
     pub(crate) created_ms: u64,
     labels: [Bytes; 3],
-    /// How often [`Identity::next_random`] was called.
+    /// How many times [`Identity::next_random`] was called.
     randoms_drawn: u64,
 }
 

@@ -85,10 +85,9 @@ impl ClientSession {
     }
 
     /// Leaves the command's reply to the driver. No later command runs before that reply.
-    pub(crate) fn send_pending_action(&mut self, pending_action: impl FnOnce(RequestId) -> PendingAction) {
+    pub(crate) fn send_pending_action(&mut self, action: impl FnOnce(RequestId) -> PendingAction) {
         let entry_id = self.replies.push(Entry::Node(self.protocol));
-        self.pending_actions
-            .push(pending_action(self.request_id(entry_id)));
+        self.pending_actions.push(action(self.request_id(entry_id)));
         self.order.run_alone();
     }
 

@@ -56,12 +56,8 @@ impl ClientSession {
         writes: bool,
     ) -> Handled {
         let stream = self.stream();
-        self.send_single(
-            ctx,
-            COORDINATOR_SLOT,
-            CrossShard { stream, work }.into_body(writes),
-            Shape::Plain,
-        )
+        let body = CrossShard { stream, work }.into_body(writes);
+        self.send_single(ctx, COORDINATOR_SLOT, body, Shape::Plain)
     }
 
     /// Takes the outcome of a group's request, and sends those that follow from it.

@@ -115,14 +115,12 @@ impl ClientSession {
                 counters,
                 at_us: self.executing.now_us,
             };
-            self.replies.time(
-                entry_id,
-                Call {
-                    begun,
-                    connection: self.identity.id,
-                    frame,
-                },
-            );
+            let call = Call {
+                begun,
+                connection: self.identity.id,
+                frame,
+            };
+            self.replies.time(entry_id, call);
         }
     }
 

@@ -49,16 +49,8 @@ pub(crate) fn kept((view, space): (&dyn View, Space)) -> Result<BTreeMap<BatchId
             term: Term(term),
             number,
         };
-        all.insert(
-            batch,
-            slots
-                .as_chunks()
-                .0
-                .iter()
-                .copied()
-                .map(u16::from_be_bytes)
-                .collect(),
-        );
+        let slots = slots.as_chunks().0.iter().copied().map(u16::from_be_bytes);
+        all.insert(batch, slots.collect());
     }
     Ok(all)
 }

@@ -9,7 +9,7 @@ use quorate_request::Address;
 use quorate_storage::ShardId;
 
 use super::pass::Pass;
-use crate::api::{ClientRequest, ReadFrom, RequestId, Requester, RouteMode, Target};
+use crate::api::{ClientRequest, RequestId, Requester, Target};
 use crate::model::redis::pubsub::PubSub;
 use crate::pending::waiters::Waiter;
 use crate::pending::waiting::Timeouts;
@@ -76,18 +76,10 @@ impl Outbox {
         self.sent += 1;
         let id = Requester::Coordinator.id(self.sent);
         self.asked.insert(id, (slot, purpose));
-        self.output.requests.push(ClientRequest {
-            id,
-            // Each request has its own stream. In a shared ordering queue, a Finish would wait for the LockSlots that
-            // it must end.
-            stream: id.0,
-            target: Target::Slot(slot),
-            body,
-            session: None,
-            mode: RouteMode::Proxy,
-            read_from: ReadFrom::Leader,
-            timeout_ms,
-        });
+        // Each request has its own stream. In a shared ordering queue, a Finish would wait for the LockSlots that it
+        // must end.
+        let request = ClientRequest::own(id, Target::Slot(slot), body, timeout_ms);
+        self.output.requests.push(request);
     }
 
     pub(super) fn commit(&mut self, batch: BatchId, slot: u16) {

@@ -279,10 +279,6 @@ fn members<'a>(
         };
         batch.members.iter_mut().map(move |member| (member, progress))
     });
-    in_batch.chain(
-        queue
-            .waiting
-            .iter_mut()
-            .map(|member| (member, Progress::NotProposed)),
-    )
+    let waiting = queue.waiting.iter_mut();
+    in_batch.chain(waiting.map(|member| (member, Progress::NotProposed)))
 }

@@ -96,23 +96,16 @@ impl Participants {
         lock.silence_us_max = self.silence_us;
         let (slot, slots) = (lock.at.slot(), (!lock.is_whole).then(|| lock.slots.clone()));
         self.awaited.insert(slot);
-        out.ask(
-            slot,
-            ForwardBody::Read(Query::LockSlots(Box::new(lock))),
-            lock_timeout_ms,
-            Purpose::LockSlots(self.batch, slots),
-        );
+        let body = ForwardBody::Read(Query::LockSlots(Box::new(lock)));
+        out.ask(slot, body, lock_timeout_ms, Purpose::LockSlots(self.batch, slots));
     }
 
     /// Reads the clock of each slot's shard, by sending it an empty `LockSlots`.
     pub(super) fn ask_for_clocks(&mut self, slots: &[u16], lock_timeout_ms: u32, out: &mut Outbox) {
         for slot in slots {
             let lock_token = self.of(*slot).map(|(_, lock_token)| *lock_token);
-            self.lock(
-                LockSlots::new(Address::from_slot(*slot), self.batch, lock_token),
-                lock_timeout_ms,
-                out,
-            );
+            let lock = LockSlots::new(Address::from_slot(*slot), self.batch, lock_token);
+            self.lock(lock, lock_timeout_ms, out);
         }
     }
 
@@ -142,12 +135,8 @@ impl Participants {
         for (slot, (_, lock_token)) in &self.held {
             let mut lock = LockSlots::new(Address::from_slot(*slot), self.batch, Some(*lock_token));
             lock.silence_us_max = self.silence_us;
-            out.ask(
-                *slot,
-                ForwardBody::Read(Query::LockSlots(Box::new(lock))),
-                BACKGROUND_MS,
-                Purpose::Notice,
-            );
+            let body = ForwardBody::Read(Query::LockSlots(Box::new(lock)));
+            out.ask(*slot, body, BACKGROUND_MS, Purpose::Notice);
         }
     }
 
@@ -187,12 +176,8 @@ impl Participants {
         for (slots, lock_token) in self.held.values() {
             if let Some(mut prepare) = executor.prepare(slots, batch, *lock_token) {
                 prepare.publications.retain(|sent| !is_left(sent));
-                out.ask(
-                    slots.start,
-                    ForwardBody::Write(Op::Prepare(Box::new(prepare))),
-                    timeout_ms,
-                    Purpose::Vote(batch),
-                );
+                let body = ForwardBody::Write(Op::Prepare(Box::new(prepare)));
+                out.ask(slots.start, body, timeout_ms, Purpose::Vote(batch));
                 written.push(slots.start);
             } else {
                 only_read.push((slots.start, *lock_token));
@@ -205,12 +190,8 @@ impl Participants {
                 lock_token,
                 batch_writes: !written.is_empty(),
             };
-            out.ask(
-                slot,
-                ForwardBody::Read(Query::Release(Box::new(release))),
-                timeout_ms,
-                Purpose::Vote(batch),
-            );
+            let body = ForwardBody::Read(Query::Release(Box::new(release)));
+            out.ask(slot, body, timeout_ms, Purpose::Vote(batch));
         }
         self.awaited.extend(self.held.keys());
         written

@@ -198,12 +198,8 @@ impl Queue {
         });
         for (shard, slot) in &mut self.unresponsive {
             if let Some(slot) = slot.take() {
-                out.ask(
-                    slot,
-                    ForwardBody::Read(Query::Barrier),
-                    BACKGROUND_MS,
-                    Purpose::Probe(*shard),
-                );
+                let body = ForwardBody::Read(Query::Barrier);
+                out.ask(slot, body, BACKGROUND_MS, Purpose::Probe(*shard));
             }
         }
     }

@@ -55,12 +55,8 @@ impl Redis {
                 return kv::backup::load(&mut keys, &(*slot..descriptor.span.slots().end), records);
             }
             Op::CountKeys => {
-                kv::key_stats::step(
-                    txn,
-                    descriptor.spaces(),
-                    descriptor.span.slots(),
-                    kv::key_stats::STEP_ROWS,
-                )?;
+                let slots = descriptor.span.slots();
+                kv::key_stats::step(txn, descriptor.spaces(), slots, kv::key_stats::STEP_ROWS)?;
             }
             Op::Ran(ran) => return self.apply_effects(batch, descriptor, ran),
             _ => {}

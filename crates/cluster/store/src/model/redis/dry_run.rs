@@ -135,14 +135,8 @@ impl DryRun {
         };
         let question = Op::Settle { key: Bytes::new() };
         let (space, stamp_ms) = (self.spaces.sessions, self.time.shard_ms);
-        let standing = sessions::standing(
-            |key| txn.get(key),
-            space,
-            &self.sessions,
-            stamp_ms,
-            &write,
-            &question,
-        )?;
+        let totals = &self.sessions;
+        let standing = sessions::standing(|key| txn.get(key), space, totals, stamp_ms, &write, &question)?;
         Ok(matches!(standing, sessions::Standing::Settled(_)))
     }
 }

@@ -20,27 +20,30 @@ use crate::model::reading::{Found, Reading, Step};
 use crate::model::verdicts::Served;
 use quorate_storage::engine::Snapshot;
 
-/// The most listings of the databases from 1 on that are open at a time. Further ones must wait.
-const KEPT_MAX: usize = 64;
+/// The most listings of the unsharded databases (1 to 15) that are open at a time. Further ones must wait.
+const UNSHARDED_MAX: usize = 64;
 /// A node asks for the next page at once, so a listing that is idle for this long has lost its client.
 const IDLE_US_MAX: u64 = 10_000_000;
 
 /// The limits for database 0 are higher: it needs a snapshot for each shard, which is idle while other nodes are read.
-const SPREAD_MAX: usize = 1 << 15;
-const SPREAD_IDLE_US_MAX: u64 = 60_000_000;
+const SHARDED_MAX: usize = 1 << 15;
+const SHARDED_IDLE_US_MAX: u64 = 60_000_000;
 
-/// The number of a listing in database 0, a shard, and the term of its leader.
+/// One shard's part of a listing: the number that identifies the listing, the shard, and the term of its leader.
 pub(crate) type Part = (u64, ShardId, Term);
 
 /// The open snapshots. The term is part of their key, because a duplicated request may have left one with an earlier
 /// leader.
 pub(crate) struct Listings {
-    together: BTreeMap<(Term, u64), Kept>,
-    spread: BTreeMap<Part, (Kept, Range<u16>)>,
+    /// Listings of the databases 1 to 15, each of which is in one shard, by term and listing number.
+    unsharded: BTreeMap<(Term, u64), Kept>,
+    /// The parts of listings of database 0, each with the slots that its shard had at the snapshot.
+    sharded: BTreeMap<Part, (Kept, Range<u16>)>,
 }
 
 struct Kept {
     view: Snapshot,
+    /// The shard's key prefixes in the engine, and the time for expiry, both as of the snapshot.
     state: (Spaces, ReadTime),
     asked_us: u64,
 }
@@ -48,8 +51,8 @@ struct Kept {
 impl Listings {
     pub(crate) fn new() -> Self {
         Self {
-            together: BTreeMap::new(),
-            spread: BTreeMap::new(),
+            unsharded: BTreeMap::new(),
+            sharded: BTreeMap::new(),
         }
     }
 
@@ -62,28 +65,24 @@ impl Listings {
         slots: Range<u16>,
         now_us: u64,
     ) {
-        self.spread.remove(&part);
-        if self.spread.len() < SPREAD_MAX {
-            self.spread.insert(
-                part,
-                (
-                    Kept {
-                        view: engine.snapshot(),
-                        state,
-                        asked_us: now_us,
-                    },
-                    slots,
-                ),
-            );
+        self.sharded.remove(&part);
+        if self.sharded.len() < SHARDED_MAX {
+            let kept = Kept {
+                view: engine.snapshot(),
+                state,
+                asked_us: now_us,
+            };
+            self.sharded.insert(part, (kept, slots));
         }
     }
 
-    fn spread_page(&mut self, part: Part, page: &ScanIn, now_us: u64) -> Served {
+    fn sharded_page(&mut self, part: Part, page: &ScanIn, now_us: u64) -> Served {
         let all_parts = (part.0, ShardId(0), Term(0))..=(part.0, ShardId(u64::MAX), Term(0));
-        for (_, (kept, _)) in self.spread.range_mut(all_parts) {
+        for (_, (kept, _)) in self.sharded.range_mut(all_parts) {
             kept.asked_us = now_us;
         }
-        let Some((kept, slots)) = self.spread.get(&part) else {
+        let Some((kept, slots)) = self.sharded.get(&part) else {
+            // Nil tells the client's node that the snapshot is gone, so that it must start the listing again.
             return Served::answer(Answer::Nil);
         };
         kept.read(ScanIn {
@@ -102,15 +101,17 @@ impl Listings {
         now_us: u64,
     ) -> Served {
         if page.database == 0 {
-            return self.spread_page(part, page, now_us);
+            return self.sharded_page(part, page, now_us);
         }
         let (number, _, term) = part;
-        let is_full = self.together.len() >= KEPT_MAX;
-        let kept = match self.together.entry((term, number)) {
+        let is_full = self.unsharded.len() >= UNSHARDED_MAX;
+        let kept = match self.unsharded.entry((term, number)) {
             Entry::Occupied(kept) => kept.into_mut(),
+            // A later page whose snapshot is gone.
             Entry::Vacant(_) if page.from != ScanPosition::default() => return Served::answer(Answer::Nil),
+            // Answers "not the leader", which makes the client's node retry.
             Entry::Vacant(_) if is_full => return Served::ELSEWHERE,
-            Entry::Vacant(place) => place.insert(Kept {
+            Entry::Vacant(entry) => entry.insert(Kept {
                 view: engine.snapshot(),
                 state,
                 asked_us: now_us,
@@ -129,13 +130,14 @@ impl Listings {
             return answer;
         };
         if page.database > 0 {
-            self.together.remove(&(part.2, part.0));
+            self.unsharded.remove(&(part.2, part.0));
             return answer;
         }
-        let Some((_, slots)) = self.spread.remove(&part) else {
+        let Some((_, slots)) = self.sharded.remove(&part) else {
             return Answer::Nil;
         };
-        // The node may not know of a split yet.
+        // Tell the client's node at which slot to continue. If it has not learned of a split yet, this shard ends before
+        // the slot that it expects.
         *next = Some(ScanPosition {
             slot: page.end_slot.min(slots.end),
             hash: 0,
@@ -144,9 +146,9 @@ impl Listings {
     }
 
     pub(crate) fn tick(&mut self, now_us: u64) {
-        self.spread
-            .retain(|_, (kept, _)| now_us.saturating_sub(kept.asked_us) < SPREAD_IDLE_US_MAX);
-        self.together
+        self.sharded
+            .retain(|_, (kept, _)| now_us.saturating_sub(kept.asked_us) < SHARDED_IDLE_US_MAX);
+        self.unsharded
             .retain(|_, kept| now_us.saturating_sub(kept.asked_us) < IDLE_US_MAX);
     }
 }

@@ -1,8 +1,8 @@
 //! Speeds up garbage collection when there is a backlog.
 //!
-//! One sweep entry removes a thousand rows, but one command can leave millions. Repeating an entry is safe: it removes
-//! the next rows, or nothing. So the more ticks a sweep spends on the same garbage, the more often it is proposed in
-//! each tick.
+//! A *sweep* is a log entry that removes expired or deleted data. One sweep removes a thousand rows, but one command
+//! can leave millions. Repeating a sweep is safe: it removes the next rows, or nothing. So each further tick that finds
+//! the same garbage proposes one more copy of its sweep, up to a limit.
 
 use std::mem::discriminant;
 
@@ -17,7 +17,7 @@ const FIELD_REPEATS_MAX: usize = 2;
 /// A leader's memory of its last sweeps.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
-    /// The last sweeps of each kind, and how often each was repeated.
+    /// The last sweeps of each kind, and how many times each was repeated.
     last: Vec<(Op, usize)>,
     /// The approximate log index of the last repetition. No more are added until it is applied.
     end_index: u64,
@@ -51,18 +51,22 @@ impl Pace {
     }
 }
 
-/// How often `sweep` may be repeated, if it continues work that `before` left unfinished.
+/// How many times `sweep` may be repeated. `None` unless it continues work that the earlier sweep `before` left
+/// unfinished.
 fn repeats_max(before: &Op, sweep: &Op) -> Option<usize> {
     match (before, sweep) {
         (Op::SweepElements { .. }, _) => (before == sweep).then_some(REPEATS_MAX),
+        // The same key is still the first that is due, so it is a hash with more expired fields.
         (Op::Sweep { due: before }, Op::Sweep { due }) => {
             (before.first() == due.first()).then_some(FIELD_REPEATS_MAX)
         }
+        // The same case in the databases 1 to 15.
         (Op::SweepDatabases { due_from: before, .. }, Op::SweepDatabases { due_from, .. })
             if due_from.is_some() && due_from == before =>
         {
             Some(FIELD_REPEATS_MAX)
         }
+        // `buried` lists deleted collections and databases whose rows await garbage collection. One is still there.
         (Op::SweepDatabases { buried: before, .. }, Op::SweepDatabases { buried, .. }) => buried
             .iter()
             .any(|left| before.contains(left))
@@ -99,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_sweep_that_stays_is_repeated_and_only_when_the_last_ones_are_applied() {
+    fn a_sweep_is_repeated_only_for_the_same_garbage_and_after_the_last_ones_are_applied() {
         let (mut pace, mut index) = (Pace::default(), 0);
         let mut tick = |generation, unapplied| {
             let mut sweeps = vec![Op::SweepElements { slot: 0, generation }];

@@ -60,13 +60,8 @@ impl Redis {
             }
             Query::Backup(query) => return Ok(serve_backup(context, time, query)),
             Query::LockSlots(ref lock) => {
-                return Ok(self.sequencer.serve_lock(
-                    context,
-                    time,
-                    lock,
-                    read.deadline_us,
-                    &self.generations,
-                ));
+                let (sequencer, generations) = (&mut self.sequencer, &self.generations);
+                return Ok(sequencer.serve_lock(context, time, lock, read.deadline_us, generations));
             }
             Query::OptimisticRead(ref request) => {
                 return Ok(self.serve_optimistic_read(context, time, read, request));
@@ -79,10 +74,8 @@ impl Redis {
             Query::Run(_) | Query::RunIn(_) => {
                 if let Some(part) = contain(|| kv::part(view, spaces, time, &read.query, None))? {
                     let first = (part, || -> Snapshot { engine.snapshot() });
-                    let (replies, counts) = (
-                        &mut context.services.long_replies,
-                        &mut context.services.key_counts,
-                    );
+                    let replies = &mut context.services.long_replies;
+                    let counts = &mut context.services.key_counts;
                     return Ok(replies.begin(first, (spaces, time), (read, descriptor), now_us, counts));
                 }
             }
@@ -163,10 +156,8 @@ impl Redis {
         Served::answer(match (step, &read.query, watches::asked(&read.query)) {
             (Step::FirstPart(part, state), ..) => {
                 let first = (part, || Arc::clone(&reading.view));
-                let (replies, counts) = (
-                    &mut context.services.long_replies,
-                    &mut context.services.key_counts,
-                );
+                let replies = &mut context.services.long_replies;
+                let counts = &mut context.services.key_counts;
                 return replies.begin(first, state, (read, shard.descriptor), now_us, counts);
             }
             (Step::Watched(answer, marks), _, Some(asked)) => {

@@ -169,7 +169,7 @@ impl SizeScan {
             Cursor::First => {}
             Cursor::After(key) => {
                 start.clone_from(key);
-                start.push(0); // the least key behind it
+                start.push(0); // the least key after it
             }
             Cursor::Slot(slot) => {
                 let slots = descriptor.span.slots();

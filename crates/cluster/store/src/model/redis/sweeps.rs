@@ -32,13 +32,8 @@ impl Redis {
         shard: &ShardState<'_>,
         tick: Tick,
     ) -> Result<Vec<Op>, EngineError> {
-        let mut sweeps = self.conversion.next(
-            &mut self.generations,
-            &self.sequencer.locks,
-            searcher,
-            shard,
-            tick,
-        )?;
+        let (generations, locks) = (&mut self.generations, &self.sequencer.locks);
+        let mut sweeps = self.conversion.next(generations, locks, searcher, shard, tick)?;
         let goes_on = self.expiry.has_backlog || self.expiry.search.is_under_way();
         if (tick.number.is_multiple_of(SWEEP_TICKS) || goes_on) && !self.expiry.is_sweeping {
             sweeps.extend(self.sweep_keys(searcher, shard, tick.steady_ms)?);
@@ -155,13 +150,9 @@ impl Redis {
                 sweeps = kv::element_sweeps(rows, spaces, marks)?;
             }
             if of_databases {
-                sweeps.extend(kv::database_sweep(
-                    rows,
-                    spaces.sessions,
-                    tick.steady_ms,
-                    deadlines,
-                    database_marks,
-                )?);
+                let sweep =
+                    kv::database_sweep(rows, spaces.sessions, tick.steady_ms, deadlines, database_marks)?;
+                sweeps.extend(sweep);
             }
             Ok::<_, EngineError>(sweeps)
         };

@@ -41,7 +41,9 @@ pub(super) struct ReplicaWait {
 #[derive(Debug, Default)]
 pub(crate) struct Waits {
     pub(super) clients: BTreeMap<WaitId, BlockedClient>,
+    /// For each key and database, the *line* (queue) of clients that wait for it, in arrival order.
     lines: BTreeMap<Line, BTreeSet<WaitId>>,
+    /// The waits by their command's random seed, which identifies the command across its waits and its pop.
     by_seed: BTreeSet<(u64, WaitId)>,
     pub(super) candidates: Candidates,
     /// The dry run in a background job, and the new waits that it covers.
@@ -49,6 +51,7 @@ pub(crate) struct Waits {
     pub(super) new_in_dry_run: BTreeSet<WaitId>,
     pub(super) reservations: Reservations,
     pub(super) replica_waits: Vec<ReplicaWait>,
+    /// How many waits have arrived. Orders the waits that began in the same millisecond.
     came: u64,
 }
 
@@ -63,7 +66,7 @@ impl Waits {
         self.clients.is_empty() && self.reservations.is_empty() && self.replica_waits.is_empty()
     }
 
-    /// The keys that are waited for.
+    /// The keys that are waited for. A key appears once for each database in which it has a line.
     pub(super) fn names(&self) -> impl ExactSizeIterator<Item = &Bytes> {
         self.lines.keys().map(|(key, _)| key)
     }
@@ -82,7 +85,7 @@ impl Waits {
         self.clients.insert(wait_id, BlockedClient { wait, read });
     }
 
-    /// Keeps a read until `wanted` other replicas have the log up to `index`.
+    /// Adds a WAIT command: `read` is answered once `wanted` other replicas have the log up to `index`.
     pub(crate) fn count(&mut self, wanted: u32, index: Index, read: PendingRead) {
         self.replica_waits.push(ReplicaWait { wanted, index, read });
     }
@@ -99,12 +102,13 @@ impl Waits {
             return;
         }
         self.end_reservations(|reservation| reservation.wait.run.seed == seed);
-        // Under ONCE the client may be waiting again on another connection. That wait can now get the recorded answer.
+        // A command sent with ONCE (exactly-once) may be waiting again on another connection. That wait can now get the
+        // recorded answer.
         self.candidates.new.extend(self.wait_ids_of(seed));
     }
 
-    /// Marks the lines of changed keys for a dry run. `has_flushed` says that the shard was emptied, which affects all
-    /// lines.
+    /// Marks the lines of changed keys for a dry run. `changes` are the engine rows that were written or deleted.
+    /// `has_flushed` says that the shard was emptied, which affects all lines.
     pub(crate) fn note(&mut self, changes: &[(Bytes, Option<Bytes>)], has_flushed: bool) {
         let mut is_all = has_flushed;
         for change in changes.iter().filter_map(|(row, _)| changed(row)) {
@@ -141,7 +145,7 @@ impl Waits {
             reservations,
             ..
         } = std::mem::take(self);
-        // Pops may still be waiting there.
+        // The reservations have ended, but the pops that were queued for them still have to be taken out.
         self.reservations = reservations;
         let blocked = clients.into_values().map(|client| client.read);
         blocked.chain(replica_waits.into_iter().map(|count| count.read))
@@ -225,11 +229,8 @@ impl Waits {
 
     /// Copies all candidates, for a dry run in a background job.
     pub(super) fn copy_candidates(&self) -> BTreeMap<WaitId, Arc<Wait>> {
-        let lines = self
-            .candidates
-            .changed
-            .iter()
-            .filter_map(|line| self.lines.get(line));
+        let changed = self.candidates.changed.iter();
+        let lines = changed.filter_map(|line| self.lines.get(line));
         let wait_ids = lines.chain([&self.candidates.new]).flatten();
         wait_ids
             .map(|wait_id| (*wait_id, Arc::clone(&self.clients[wait_id].wait)))
@@ -237,13 +238,10 @@ impl Waits {
     }
 
     /// Keeps these candidates for a later dry run, if they are still waiting.
-    pub(super) fn try_later(&mut self, Candidates { new, changed }: Candidates) {
-        self.candidates.new.extend(
-            new.into_iter()
-                .filter(|wait_id| self.clients.contains_key(wait_id)),
-        );
-        self.candidates
-            .changed
-            .extend(changed.into_iter().filter(|line| self.lines.contains_key(line)));
+    pub(super) fn try_later(&mut self, Candidates { mut new, mut changed }: Candidates) {
+        new.retain(|wait_id| self.clients.contains_key(wait_id));
+        changed.retain(|line| self.lines.contains_key(line));
+        self.candidates.new.extend(new);
+        self.candidates.changed.extend(changed);
     }
 }

@@ -76,11 +76,8 @@ impl Sequencer {
             time: shard.next_time(times),
             sessions: *shard.sessions,
         };
-        let reserved = waits
-            .reservations
-            .given()
-            .iter()
-            .map(|reservation| &*reservation.wait);
+        let given = waits.reservations.given().iter();
+        let reserved = given.map(|reservation| &*reservation.wait);
         let result = searcher.try_here(|rows| {
             dry_run.run(rows, reserved, waits.candidates.clone(), |left, after| {
                 waits.next(left, after)
@@ -98,27 +95,19 @@ impl Sequencer {
     /// Starts the dry run as a background job. Changes in the meantime are recorded for the next one.
     fn begin_dry_run(&mut self, searcher: &mut impl Searcher, shard: &ShardState<'_>, dry_run: DryRun) {
         let waits = &mut self.waits;
-        let reserved: Vec<_> = waits
-            .reservations
-            .given()
-            .iter()
-            .map(|reservation| Arc::clone(&reservation.wait))
-            .collect();
+        let given = waits.reservations.given().iter();
+        let reserved: Vec<_> = given.map(|reservation| Arc::clone(&reservation.wait)).collect();
         let (copies, candidates) = (waits.copy_candidates(), std::mem::take(&mut waits.candidates));
         waits.new_in_dry_run.clone_from(&candidates.new);
         let wake = Wake::Replica(shard.descriptor.shard);
         waits.dry_run = searcher.begin_search(JobKind::Short, wake, move |rows| {
             let mut rest = copies.iter().map(|(wait_id, wait)| (*wait_id, &**wait));
-            dry_run.run(
-                rows,
-                reserved.iter().map(|wait| &**wait),
-                candidates,
-                |left, _| {
-                    rest.find(|(wait_id, wait)| {
-                        left.new.contains(wait_id) || lines_of(wait).any(|line| left.changed.contains(&line))
-                    })
-                },
-            )
+            let reserved = reserved.iter().map(|wait| &**wait);
+            dry_run.run(rows, reserved, candidates, |left, _| {
+                rest.find(|(wait_id, wait)| {
+                    left.new.contains(wait_id) || lines_of(wait).any(|line| left.changed.contains(&line))
+                })
+            })
         });
     }
 

@@ -5,7 +5,7 @@ use quorate_proto::{Op, Query, Run, RunIn, UnknownReason};
 use quorate_storage::ShardId;
 
 use super::*;
-use crate::{ClientRequest, ReadFrom, RequestId, RouteMode, Target, model};
+use crate::{ClientRequest, RequestId, Target, model};
 
 const HERE: Option<StoreId> = Some(StoreId(1));
 const THERE: Option<StoreId> = Some(StoreId(2));
@@ -15,14 +15,8 @@ const GO_BEHIND: Verdict = Verdict::Go { in_order: true };
 fn routed(order: u64, body: ForwardBody) -> Routed {
     Routed {
         request: ClientRequest {
-            id: RequestId(order),
             stream: 7,
-            target: Target::Slot(3),
-            body,
-            session: None,
-            mode: RouteMode::Proxy,
-            read_from: ReadFrom::Leader,
-            timeout_ms: 1000,
+            ..ClientRequest::own(RequestId(order), Target::Slot(3), body, 1000)
         },
         order,
         version: None,

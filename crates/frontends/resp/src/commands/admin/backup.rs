@@ -42,19 +42,13 @@ pub(crate) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
     let step = match (word.as_slice(), count) {
         (b"moment", 4) if ctx.node.knows(Feature::CrossShard) => {
             session.audit(args);
-            let databases = ctx
-                .node
-                .dedicated_databases()
-                .map(|(database, _)| database)
-                .collect();
+            let dedicated = ctx.node.dedicated_databases();
+            let databases = dedicated.map(|(database, _)| database).collect();
             return session.send_cross_shard(ctx, Work::Moment { view: 0, databases }, false);
         }
         (b"coordinator", 4) => {
-            let is_known = ctx
-                .node
-                .regions
-                .iter()
-                .any(|route| route.span == Unsplittable::Coordinator.span());
+            let span = Unsplittable::Coordinator.span();
+            let is_known = ctx.node.regions.iter().any(|route| route.span == span);
             session.reply(|writer| writer.int(is_known.into()));
             return Ok(());
         }
@@ -115,12 +109,8 @@ pub(crate) fn restore(session: &mut ClientSession, args: &Args, ctx: &mut Client
         (b"forget", 6) if args.is(4, "database") => {
             session.audit(args);
             let slot = slot_of_database(args.get(5))?;
-            session.send_single(
-                ctx,
-                slot,
-                ForwardBody::Write(Op::ForgetSessions { slot }),
-                Shape::Plain,
-            )?;
+            let body = ForwardBody::Write(Op::ForgetSessions { slot });
+            session.send_single(ctx, slot, body, Shape::Plain)?;
             ctx.forward_last();
             return Ok(());
         }

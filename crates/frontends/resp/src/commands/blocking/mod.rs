@@ -362,12 +362,8 @@ impl ClientSession {
         } else {
             outcome
         };
-        self.complete_single(
-            blocking.entry_id,
-            (Shape::Plain, protocol, slot, is_write || is_refused_write),
-            outcome,
-            ctx,
-        );
+        let entry = (Shape::Plain, protocol, slot, is_write || is_refused_write);
+        self.complete_single(blocking.entry_id, entry, outcome, ctx);
     }
 
     /// Cancels the wait at the leader. The wait then ends as if it had timed out.
@@ -496,16 +492,14 @@ fn wait_for_replicas(
     if wanted as usize <= known || shards.is_empty() || !ctx.node.has_queues() {
         session.reply(|writer| Shape::Plain.write(&answer(known as i64), writer));
     } else {
-        session.begin_blocking(
-            args,
-            BlockedOn::Replicas(Replicas {
-                wanted,
-                until_us,
-                shards,
-                least: i64::MAX,
-                answer,
-            }),
-        );
+        let replicas = Replicas {
+            wanted,
+            until_us,
+            shards,
+            least: i64::MAX,
+            answer,
+        };
+        session.begin_blocking(args, BlockedOn::Replicas(replicas));
         session.ask_replicas(ctx);
     }
     Ok(())

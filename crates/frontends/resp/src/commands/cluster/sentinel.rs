@@ -224,13 +224,8 @@ fn sentinels(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'
             } else {
                 "s_down,sentinel,disconnected"
             };
-            describe(
-                writer,
-                node,
-                store,
-                &node.cluster_node_id(store.id),
-                &[("flags", flags)],
-            );
+            let id = node.cluster_node_id(store.id);
+            describe(writer, node, store, &id, &[("flags", flags)]);
         }
     });
     Ok(())

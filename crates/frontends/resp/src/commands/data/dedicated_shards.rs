@@ -110,16 +110,10 @@ impl ClientSession {
             Part::to_slot(DATABASES_SLOT, rest.into_body(1, true))
         };
         let flush = |database| {
-            Part::to_slot(
-                DATABASES_SLOT,
-                run(vec!["flushdb".into()]).into_body(database, true),
-            )
+            let body = run(vec!["flushdb".into()]).into_body(database, true);
+            Part::to_slot(DATABASES_SLOT, body)
         };
-        Some(
-            [rest]
-                .into_iter()
-                .chain(dedicated.databases().map(flush))
-                .collect(),
-        )
+        let flushes = dedicated.databases().map(flush);
+        Some([rest].into_iter().chain(flushes).collect())
     }
 }

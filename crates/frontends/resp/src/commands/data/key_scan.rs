@@ -27,7 +27,7 @@ use crate::wire::{Protocol, Writer, encoded};
 const POSITION_BITS: u32 = 46;
 /// The stamp of a SCAN that has restarted over all shards.
 const ALL_SHARDS: u64 = 127;
-/// How often a listing is attempted if its shards keep losing their snapshots.
+/// How many times a listing is attempted if its shards keep losing their snapshots.
 const ATTEMPTS: u64 = 4;
 
 /// What a scan collects.

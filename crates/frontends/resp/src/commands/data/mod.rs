@@ -268,23 +268,15 @@ impl ClientSession {
             || !self.allows_cross_shard(ctx)
             || multi_key::one_slot(self, args, 1).is_ok()
         {
-            return self.run(
-                ctx,
-                (1..=keys).map(|at| Prepared::watch(args.bytes(at))).collect(),
-                None,
-                shape,
-            );
+            let watches = (1..=keys).map(|at| Prepared::watch(args.bytes(at))).collect();
+            return self.run(ctx, watches, None, shape);
         }
         let ask = |args: &Args, part: usize| {
             let key = args.bytes(part + 1);
             Part::to_slot(slot_of(&key), Prepared::watch(key).into_run().into_body(0, false))
         };
-        self.send_group(
-            ctx,
-            args,
-            (0, false, Gather::Marks(vec![Answer::Nil; keys], shape)),
-            (keys, ask),
-        );
+        let gather = Gather::Marks(vec![Answer::Nil; keys], shape);
+        self.send_group(ctx, args, (0, false, gather), (keys, ask));
         Ok(())
     }
 
@@ -309,16 +301,12 @@ impl ClientSession {
             if database > 0 && run.commands.iter().any(lacks_text) {
                 return Err(TEXT_NEEDED);
             }
-            let watched_in = watched_in.unwrap_or(database);
-            return self.send_cross_shard(
-                ctx,
-                Work::Run {
-                    database,
-                    watched_in,
-                    run,
-                },
-                writes,
-            );
+            let work = Work::Run {
+                database,
+                watched_in: watched_in.unwrap_or(database),
+                run,
+            };
+            return self.send_cross_shard(ctx, work, writes);
         }
         // PUBLISH and scripts without keys go through the log of the shard that has the empty key.
         let is_anywhere = run.keys.is_empty()

@@ -20,8 +20,8 @@ use crate::connection::{ClientContext, ClientSession, Part};
 use crate::failure::{Failure, Handled};
 use crate::wire::Args;
 
-/// The slot of the first key. In cluster mode all keys must be in it, as in Redis Cluster. Each key has `step`
-/// arguments.
+/// The slot of the first key. In cluster mode all keys must be in it, as in Redis Cluster, unless the client has chosen
+/// direct mode, in which the node serves commands on several slots. Each key has `step` arguments.
 pub(crate) fn slot(session: &ClientSession, args: &Args, step: usize) -> Result<u16, Failure> {
     match session.routing.mode {
         RouteMode::Redirect if !session.routing.is_direct => one_slot(session, args, step),
@@ -40,10 +40,8 @@ pub(crate) fn one_slot(session: &ClientSession, args: &Args, step: usize) -> Res
 }
 
 fn read_part(args: &Args, part: usize, query: fn(Bytes) -> Query) -> Part {
-    Part::to_slot(
-        slot_of(args.get(part + 1)),
-        ForwardBody::Read(query(args.bytes(part + 1))),
-    )
+    let body = ForwardBody::Read(query(args.bytes(part + 1)));
+    Part::to_slot(slot_of(args.get(part + 1)), body)
 }
 
 fn write_part(op: Op) -> Part {
@@ -58,13 +56,8 @@ pub(crate) fn mget(
     ctx: &mut ClientContext<'_>,
 ) -> Handled {
     let get: MakePart = |args, part| read_part(args, part, |key| Query::Get { key });
-    read_each(
-        session,
-        spec,
-        args,
-        ctx,
-        (Gather::Array(vec![Answer::Nil; args.len() - 1]), get),
-    )
+    let gather = Gather::Array(vec![Answer::Nil; args.len() - 1]);
+    read_each(session, spec, args, ctx, (gather, get))
 }
 
 /// `EXISTS key [key ...]`, and TOUCH
@@ -75,12 +68,8 @@ pub(crate) fn exists(
     ctx: &mut ClientContext<'_>,
 ) -> Handled {
     if args.len() == 2 {
-        return session.read(
-            ctx,
-            args.get(1),
-            Query::Exists { key: args.bytes(1) },
-            Shape::Plain,
-        );
+        let query = Query::Exists { key: args.bytes(1) };
+        return session.read(ctx, args.get(1), query, Shape::Plain);
     }
     let exists: MakePart = |args, part| read_part(args, part, |key| Query::Exists { key });
     read_each(session, spec, args, ctx, (Gather::Sum(0), exists))
@@ -95,20 +84,21 @@ fn read_each(
     (gather, make): (Gather, MakePart),
 ) -> Handled {
     let (slot, keys, read_from) = (slot(session, args, 1)?, args.len() - 1, session.routing.read_from);
+    let is_write = false;
+    // No validation: one key needs none, an old cluster does not support it, and a stale read promises no consistency.
     if keys == 1 || !ctx.node.knows(Feature::CrossShard) || read_from == ReadFrom::Stale {
-        session.send_group(ctx, args, (slot, false, gather), (keys, make));
+        session.send_group(ctx, args, (slot, is_write, gather), (keys, make));
         return Ok(());
     }
-    // One request is cheaper, and a follower can serve it. But its reply has a size limit that older releases did not
-    // have, so an upgraded cluster does not use it by default.
+    // If all keys are in one slot, the command can be sent as one request. That is cheaper, and a follower can serve it.
+    // But its reply has a size limit that older releases did not have, so an upgraded cluster does not use it by default.
     if (ctx.node.is_atomic || read_from == ReadFrom::Follower) && one_slot(session, args, 1).is_ok() {
         return data::send_whole(session, spec, args, ctx);
     }
-    let (entry_id, validated_read) = (
-        session.replies.next(),
-        ValidatedRead::new(args, session.stream(), ctx.node.is_atomic),
-    );
-    session.send_group(ctx, args, (slot, false, gather), (keys, validated_read::read_key));
+    let entry_id = session.replies.next();
+    let validated_read = ValidatedRead::new(args, session.stream(), ctx.node.is_atomic);
+    let make: MakePart = validated_read::read_key;
+    session.send_group(ctx, args, (slot, is_write, gather), (keys, make));
     session.slots_to_validate.add(entry_id, args);
     if let Some(Entry::Group(group)) = session.replies.get_mut(entry_id) {
         group.validated_read = Some(Box::new(validated_read));
@@ -165,17 +155,18 @@ fn write_each(
     (step, gather, make): (usize, Gather, MakePart),
 ) -> Handled {
     let (slot, keys) = (slot(session, args, step)?, (args.len() - 1) / step);
+    let is_write = true;
     if keys == 1 || !ctx.node.is_atomic {
-        session.send_group(ctx, args, (slot, true, gather), (keys, make));
+        session.send_group(ctx, args, (slot, is_write, gather), (keys, make));
         return Ok(());
     }
     if session.executing.once.is_none() {
         return data::send_whole(session, spec, args, ctx);
     }
-    // Under ONCE each key keeps its own position in the session (S5), so that a retry is recognized even if the atomic
-    // setting has changed in between.
+    // Under ONCE (exactly-once writes), each key's write is recorded separately in the client's write session, as when
+    // the keys are sent one by one (S5). So a retry is recognized even if the atomic setting has changed in between.
     let writes = (1..args.len())
         .step_by(step)
         .map(|at| (args.bytes(at), (step == 2).then(|| args.bytes(at + 1))));
-    session.send_cross_shard(ctx, Work::Each(writes.collect()), true)
+    session.send_cross_shard(ctx, Work::Each(writes.collect()), is_write)
 }

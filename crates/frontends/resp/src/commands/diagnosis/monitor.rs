@@ -1,5 +1,5 @@
-//! MONITOR. While any client monitors, sessions append their commands to the node's feed. The driver empties the feed
-//! and delivers it to the monitoring clients.
+//! MONITOR. While any client monitors, each connection appends its commands to the *feed*, a text buffer of the node.
+//! The driver (the server's event loop) empties the feed and delivers it to the monitoring clients.
 
 use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
@@ -63,12 +63,8 @@ impl Diagnosis {
         let Lines { mut text, dropped } = std::mem::take(&mut *lock(&self.feed.lines));
         if dropped > 0 {
             // The note is formatted like a command, because client libraries parse every line.
-            text += &line(
-                wall_ms,
-                0,
-                "0.0.0.0:0",
-                &[format!("({dropped} commands not shown)").into_bytes()],
-            );
+            let note = format!("({dropped} commands not shown)").into_bytes();
+            text += &line(wall_ms, 0, "0.0.0.0:0", &[note]);
         }
         text.into()
     }
@@ -99,13 +95,10 @@ impl ClientSession {
             lines.dropped += 1;
             return;
         }
+        // The database's number as clients know it, which may differ from the cluster's own.
         let database = ctx.node.numbering.shown(self.routing.database);
-        lines.text += &line(
-            ctx.wall_ms,
-            database,
-            self.peer(),
-            &redaction::words(args, WORDS_MAX, WORD_BYTES_MAX),
-        );
+        let words = redaction::words(args, WORDS_MAX, WORD_BYTES_MAX);
+        lines.text += &line(ctx.wall_ms, database, self.peer(), &words);
     }
 
     /// Whether the client has sent MONITOR and is still connected.
@@ -118,15 +111,13 @@ impl ClientSession {
     /// has lost the permission to monitor; the driver then closes the connection.
     #[must_use]
     pub fn show(&mut self, feed: &[u8]) -> bool {
-        let right = Request {
+        // The user's ACL rules may have changed since MONITOR was sent.
+        let request = Request {
             command: "monitor",
             ..Request::default()
         };
-        let is_allowed = self
-            .login_state
-            .login
-            .as_ref()
-            .is_some_and(|login| login.user().authorize(&right).is_ok());
+        let login = self.login_state.login.as_ref();
+        let is_allowed = login.is_some_and(|login| login.user().authorize(&request).is_ok());
         if !is_allowed || self.output.len() + self.replies.bytes() > SUBSCRIBER_BYTES_MAX {
             return false;
         }
@@ -140,7 +131,8 @@ impl ClientSession {
     }
 }
 
-/// MONITOR. The reply comes when the nodes have switched their feeds on.
+/// MONITOR. The reply comes when the nodes have switched their feeds on. In proxy mode the cluster looks like one
+/// server, so the client sees the commands of all nodes; otherwise only those of this one.
 fn monitor(session: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
     session.diagnosis.is_monitor = true;
     let is_for_all_nodes = session.routing.mode == RouteMode::Proxy;

@@ -132,8 +132,8 @@ impl Caller {
             }
             _ => {
                 commands::dump::name_restore(&mut words);
-                // Use the corrected form of the command in every cluster version, since only a script's effects reach
-                // the log.
+                // Some commands have a corrected variant, which replicas of older releases do not know. It is safe in
+                // every cluster version here, since only a script's effects reach the log.
                 commands::correct(&mut words);
                 shard.call(words)
             }
@@ -143,14 +143,14 @@ impl Caller {
     fn may_run(&self, args: &Args) -> Reply {
         match table::look_up(args) {
             Ok(spec) if spec.arity_fits(args.len()) => {
-                Reply::of(|reply| reply.int(self.check_rights(spec, args).is_ok().into()))
+                Reply::of(|reply| reply.int(self.check_permissions(spec, args).is_ok().into()))
             }
             Ok(_) => error("ERR Wrong number of args for redis.acl_check_cmd()"),
             Err(_) => error("ERR Invalid command passed to redis.acl_check_cmd()"),
         }
     }
 
-    fn check_rights(&self, spec: &CommandSpec, args: &Args) -> Result<(), Refused> {
+    fn check_permissions(&self, spec: &CommandSpec, args: &Args) -> Result<(), Refused> {
         match &self.login {
             Some(login) if login.allows_all() => Ok(()),
             Some(login) => permissions::check(login.user(), spec, args),
@@ -168,7 +168,7 @@ impl Caller {
         if spec.has_flag("noscript") || known.is_none() && spec.name != "info" {
             return Err(NOT_ALLOWED.into());
         }
-        self.check_rights(spec, args).map_err(|refused| match refused {
+        self.check_permissions(spec, args).map_err(|refused| match refused {
             Refused::Denied(Denial::Command, _) => {
                 "ERR The user executing the script can't run this command or subcommand"
             }

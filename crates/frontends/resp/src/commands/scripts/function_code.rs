@@ -30,8 +30,9 @@ pub(crate) struct FunctionCodes {
     bytes: usize,
     /// The functions of the read in flight.
     asked: BTreeSet<Bytes>,
-    /// The entry id that follows the last call. The cache is valid only for a call with this id, because any command in
-    /// between may have changed a library, or waited for a change.
+    /// The id that the next command gets in the connection's reply queue, as of the end of the last call. The cache is
+    /// valid only for a call with this id, because any command in between may have changed a library, or waited for a
+    /// change.
     next_entry_id: Option<u32>,
     /// Input has arrived since the first read began, so the cached code may be too old for it.
     pub(crate) is_outdated: bool,
@@ -61,10 +62,13 @@ impl ClientSession {
             .collect();
         codes.asked = names;
         let entry_id = self.replies.push(Entry::FunctionCodes);
-        self.ask_for_script(entry_id, command, false, ctx);
+        let is_write = false;
+        self.ask_for_script(entry_id, command, is_write, ctx);
         true
     }
 
+    /// Caches the code that `fetch_functions` asked for. The reply is an array with a digest and a text for each name.
+    /// `found_script` tells the waiting command whether the read has failed; it carries no text for functions.
     pub(crate) fn complete_function_codes(&mut self, entry_id: u32, outcome: ClientOutcome) {
         let codes = self.function_codes.get_or_insert_default();
         self.executing.found_script = Some(match outcome {
@@ -117,7 +121,8 @@ impl ClientSession {
                     source: Some(text),
                     ..call
                 };
-                *command = Prepared::own(call.keys.to_vec(), call.command(), true);
+                let is_write = true;
+                *command = Prepared::own(call.keys.to_vec(), call.command(), is_write);
             }
             bytes += command.key_bytes() + command.words().iter().map(Bytes::len).sum::<usize>();
         }
@@ -134,7 +139,8 @@ impl ClientSession {
         let entry_id = self.replies.next();
         self.run(ctx, all, watched, Shape::Plain)?;
         self.replies.add_bytes(entry_id, code_bytes);
-        // Keep the code only after a function call, which has verified that no other command came before it.
+        // Keep the code only if more input is waiting, and only after a function call: for that, `fetch_functions` has
+        // checked that no other command ran since the code was read.
         if code_bytes > 0 && codes.bytes <= KEPT_BYTES_MAX && !self.input.is_empty() {
             codes.next_entry_id = Some(self.replies.next());
             self.function_codes = Some(codes);

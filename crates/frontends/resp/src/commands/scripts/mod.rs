@@ -162,13 +162,8 @@ impl ClientSession {
             }
             Ok(self.prepare_for_libraries(name, args.bytes_from(1)))
         } else if !spec.keys.is_empty() {
-            self.prepare_eval(
-                spec,
-                args,
-                found.transpose()?.flatten(),
-                ctx,
-                self.script_tracker(ctx),
-            )
+            let text = found.transpose()?.flatten();
+            self.prepare_eval(spec, args, text, ctx, self.script_tracker(ctx))
         } else {
             prepare_management(spec, args, ctx)
         };

@@ -140,12 +140,8 @@ fn change(
 
 /// `ACL SETUSER username [rule ...]`
 fn setuser(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    change(
-        session,
-        Rules::new(args.get(2), args.iter().skip(3)).map(Change::Set),
-        Success::Ok,
-        ctx,
-    )
+    let rules = Rules::new(args.get(2), args.iter().skip(3));
+    change(session, rules.map(Change::Set), Success::Ok, ctx)
 }
 
 /// `ACL DELUSER username [username ...]`
@@ -165,12 +161,8 @@ pub(crate) fn require_password(
     } else {
         [b">", password].concat()
     };
-    change(
-        session,
-        Rules::new(DEFAULT, [b"resetpass", &rule[..]]).map(Change::Set),
-        Success::Ok,
-        ctx,
-    )
+    let rules = Rules::new(DEFAULT, [b"resetpass", &rule[..]]);
+    change(session, rules.map(Change::Set), Success::Ok, ctx)
 }
 
 /// `QUORATE TOKEN seconds`: creates a user that may only join nodes to the cluster, and expires after that time.

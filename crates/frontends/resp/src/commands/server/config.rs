@@ -99,12 +99,8 @@ fn settings(ctx: &ClientContext<'_>) -> Vec<(&'static str, String)> {
         ("timeout", "0".into()),
         ("tls-port", "0".into()),
     ];
-    all.extend(
-        ctx.node
-            .diagnosis
-            .settings()
-            .map(|setting| (setting.name, setting.get().to_string())),
-    );
+    let settings = ctx.node.diagnosis.settings();
+    all.extend(settings.map(|setting| (setting.name, setting.get().to_string())));
     all
 }
 

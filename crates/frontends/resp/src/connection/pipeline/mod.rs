@@ -219,14 +219,12 @@ impl Pipeline {
         let at = self.held.partition_point(is_earlier);
         self.awaited.take_if(|_| at == 0);
         *self.held_slots.entry(footprint.slot).or_default() += 1;
-        self.held.insert(
-            at,
-            Held {
-                request,
-                footprint,
-                left,
-            },
-        );
+        let held = Held {
+            request,
+            footprint,
+            left,
+        };
+        self.held.insert(at, held);
     }
 
     fn take_held(&mut self, at: usize) -> Option<Held> {

@@ -99,15 +99,8 @@ fn lock(lock: &LockInfo, writer: &mut Writer<'_>) {
     writer.bulk(&lock.primary);
     number(lock.start_ts, writer);
     number(lock.ttl_ms, writer);
-    let is_pessimistic = lock.kind == LockKind::Pessimistic;
-    number(
-        if is_pessimistic {
-            lock.for_update_ts.max(1)
-        } else {
-            0
-        },
-        writer,
-    );
+    let for_update_ts = (lock.kind == LockKind::Pessimistic).then(|| lock.for_update_ts.max(1));
+    number(for_update_ts.unwrap_or(0), writer);
 }
 
 fn number(number: u64, writer: &mut Writer<'_>) {

@@ -45,17 +45,9 @@ impl Sequencer {
         };
         if let Some(number) = lock.listing {
             let (descriptor, listings) = (shard.descriptor, &mut context.services.listings);
-            let (part, state) = (
-                (number, descriptor.shard, shard.raft.term()),
-                (descriptor.spaces(), time),
-            );
-            listings.open(
-                context.engine,
-                part,
-                state,
-                descriptor.span.slots(),
-                context.times.mono_us,
-            );
+            let part = (number, descriptor.shard, shard.raft.term());
+            let (state, slots) = ((descriptor.spaces(), time), descriptor.span.slots());
+            listings.open(context.engine, part, state, slots, context.times.mono_us);
         }
         Served::Reading(self.fetch(context, time, lock, generations))
     }
@@ -86,12 +78,8 @@ impl Sequencer {
         let wall_ms = knows_clocks.then_some(context.times.wall_ms);
         Reading::now(context.engine, move |view| {
             let mut held = without_rows.clone();
-            let mut fetcher = Fetcher::new(
-                view,
-                descriptor.spaces(),
-                descriptor.span.slots(),
-                LockedSlots::BYTES_MAX,
-            );
+            let slots = descriptor.span.slots();
+            let mut fetcher = Fetcher::new(view, descriptor.spaces(), slots, LockedSlots::BYTES_MAX);
             for (_, write) in lock
                 .sessions
                 .iter()

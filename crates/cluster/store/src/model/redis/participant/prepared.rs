@@ -35,14 +35,8 @@ pub(super) fn standing(
     stamp_ms: u64,
     write: &SessionWrite,
 ) -> Result<Standing, EngineError> {
-    sessions::standing(
-        |key| view.get(key),
-        of.sessions,
-        totals,
-        stamp_ms,
-        write,
-        &Op::Noop,
-    )
+    let space = of.sessions;
+    sessions::standing(|key| view.get(key), space, totals, stamp_ms, write, &Op::Noop)
 }
 
 /// Applies a Prepare that follows the entry `before`. The answer is the shard's vote: OK for yes, nil for no.
@@ -114,15 +108,8 @@ impl Redis {
         for PreparedAnswer { slot, write, answer } in &prepare.answers {
             // C10: a row for a session that was forgotten meanwhile would let its other writes run again.
             if let Standing::New(place) = standing(txn, of, totals, stamp_ms, write)? {
-                sessions::record(
-                    txn,
-                    of.sessions,
-                    totals,
-                    place,
-                    write,
-                    Some(Address::from_slot(*slot)),
-                    answer,
-                );
+                let address = Some(Address::from_slot(*slot));
+                sessions::record(txn, of.sessions, totals, place, write, address, answer);
             }
         }
         Ok(())

@@ -1,4 +1,5 @@
-//! COMMAND and its subcommands: describes the command table in Redis's format.
+//! COMMAND and its subcommands: describes the command table in Redis's format. `manual` offers the same documentation
+//! as Rust values, for `quorate shell`.
 
 pub(crate) mod manual;
 mod syntax;
@@ -260,6 +261,7 @@ fn list(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) 
 
 /// `COMMAND GETKEYS command [arg ...]`
 fn getkeys(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+    // In `COMMAND GETKEYS ONCE STATUS session seq key ...` the keys begin at index 6.
     if args.len() > 6 && args.is(2, "once") && args.is(3, "status") {
         let keys: Vec<&[u8]> = args.iter().skip(6).collect();
         reply_keys(session, &keys);
@@ -282,10 +284,10 @@ fn getkeys(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_
         ));
     }
     let command = args.tail(2);
-    let places = spec
+    let indexes = spec
         .key_places(&command)
         .ok_or(Failure::Fixed("ERR Invalid arguments specified for command"))?;
-    let keys: Vec<&[u8]> = places.into_iter().map(|at| command.get(at)).collect();
+    let keys: Vec<&[u8]> = indexes.into_iter().map(|at| command.get(at)).collect();
     reply_keys(session, &keys);
     Ok(())
 }
@@ -297,11 +299,13 @@ fn reply_keys(session: &mut ClientSession, keys: &[&[u8]]) {
     });
 }
 
-/// For `COMMAND GETKEYS ONCE ...`, the equivalent request about the wrapped command, which has the same keys.
+/// For `COMMAND GETKEYS ONCE ...`, the equivalent request about the command that ONCE (exactly-once execution) wraps,
+/// which has the same keys.
 fn inner_request(args: &Args) -> Option<Args> {
     if !args.is(2, "once") {
         return None;
     }
+    // The command's index in `COMMAND GETKEYS ONCE session seq [ACK lowest] command ...`.
     let command = if args.is(5, "ack") { 7 } else { 5 };
     // The two words before the command take the place of COMMAND GETKEYS.
     (command < args.len()).then(|| args.tail(command - 2))
