@@ -1,5 +1,5 @@
-//! Automatic grouping by label: a store may name its group, and the group is formed once enough stores have named it to
-//! hold all replicas of a shard.
+//! Automatic grouping by label: a store may name its store group, and the group is formed once enough stores have named
+//! it to hold all replicas of a shard.
 //!
 //! This is evaluated only when a store joins or changes its label, so it never undoes an operator's later changes.
 

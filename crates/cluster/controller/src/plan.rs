@@ -38,8 +38,8 @@ impl Controller {
             if !groups.is_empty() && groups.iter().all(|group| self.history.has_left(*group)))
     }
 
-    /// Whether the command makes sense in a cluster that serves. [`Self::change`] allows more: a config without groups,
-    /// and stores that never registered.
+    /// Whether the command makes sense in a cluster that serves. [`Self::change`] allows more: a config without store
+    /// groups, and stores that never registered.
     pub(crate) fn precheck_placement(
         &self,
         leadership: Option<Leadership>,

@@ -108,7 +108,7 @@ impl Controller {
         if self.stores.get(&store) != Some(&record) {
             self.put_record(&record, rows);
         }
-        // If the store asks again, it stays in the group that an operator may have put it into.
+        // If the store asks again, it stays in the store group that an operator may have put it into.
         if is_new && record.roles.store {
             self.regroup_by_role(store, rows);
         }

@@ -7,7 +7,7 @@ use quorate_storage::{ShardId, StoreId};
 
 use crate::time::Times;
 
-/// A request's id, which the driver chooses. The outcome carries it, exactly once.
+/// A request's id, which the driver (the server or the simulator) chooses. The outcome carries it, exactly once.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct RequestId(pub u64);
 

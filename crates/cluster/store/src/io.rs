@@ -14,7 +14,8 @@ use crate::model::Round;
 use crate::model::rsm::Policy;
 use crate::pending::jobs::Job;
 
-/// The driver may send responses of at least this size over a separate connection. All other messages keep their order.
+/// The driver (the server or the simulator) may send responses of at least this size over a separate connection. All
+/// other messages keep their order.
 pub const BULK_ANSWER_BYTES_MIN: usize = 256 << 10;
 
 /// Ticks between two heartbeats to the controller's leader: one second at default settings.
@@ -40,7 +41,8 @@ pub enum Input {
     WorkerLink {
         /// The peer.
         from: StoreId,
-        /// The [number](crate::Store::link) of the peer's main connection when the worker link was opened.
+        /// The [number](crate::Store::link) of the peer's main connection when the worker link (per-worker connection)
+        /// was opened.
         link: u64,
         /// The number of the sending worker.
         number: usize,
@@ -250,7 +252,7 @@ pub struct StoreOptions {
     pub append_bytes_max: u64,
     /// Bytes of one snapshot chunk.
     pub snapshot_chunk_bytes: usize,
-    /// Milliseconds after which a session is forgotten, from its opening on (S3).
+    /// Milliseconds after which an exactly-once session is forgotten, from its opening on (S3).
     pub session_ttl_ms: u64,
     /// Sessions that a shard remembers. If there are more, the oldest are forgotten (S3).
     pub sessions_max: u64,

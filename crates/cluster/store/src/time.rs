@@ -1,4 +1,5 @@
-//! Time as the store sees it. The store reads no clock itself; the driver passes the time in with every call.
+//! Time as the store sees it. The store reads no clock itself; the driver (the server or the simulator) passes the time
+//! in with every call.
 
 use quorate_model_common::Space;
 use quorate_raft::Term;

@@ -74,7 +74,7 @@ pub struct UserCopy {
     users: Users,
     durable: Edition,
     peers: BTreeMap<StoreId, Peer>,
-    /// The peer workers that have announced on their worker links that they have users.
+    /// The peer workers that have announced on their worker links (per-worker connections) that they have users.
     vouched: BTreeSet<(StoreId, usize)>,
     lease_end_us: u64,
     /// Since when newer users are known to exist.
@@ -112,7 +112,8 @@ impl UserCopy {
     }
 
     /// Whether this process may have admitted clients without a login after the cluster got its first users (U3). If
-    /// so, the store has abandoned their requests, and the driver must close their connections.
+    /// so, the store has abandoned their requests, and the driver (the server or the simulator) must close their
+    /// connections.
     #[must_use]
     pub fn came_late(&self) -> bool {
         self.came_late

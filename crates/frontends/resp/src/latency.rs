@@ -29,7 +29,7 @@ const FAMILIES: [&str; 16] = [
     "transactions",
 ];
 const ACCESSES: [&str; 3] = ["read", "write", "other"];
-/// The capacity that an idle session keeps for answered commands.
+/// The capacity that an idle session (a connection's state) keeps for answered commands.
 const CALLS_KEPT: usize = 16;
 /// How many calls of one command [`Throttle`] lets into the slow log each second.
 const SLOW_PER_SECOND: u32 = 10;

@@ -1,4 +1,4 @@
-//! The replica balancer: evens out the number of replicas on the stores of a group.
+//! The replica balancer: evens out the number of replicas within a group of stores.
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,4 @@
-//! The replica checker: every shard has the right number of replicas, on stores of its group that are up.
+//! The replica checker: every shard has the right number of replicas, on stores of its store group that are up.
 
 use quorate_storage::{ShardId, StoreId};
 

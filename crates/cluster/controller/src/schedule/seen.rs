@@ -24,7 +24,7 @@ pub struct StoreInfo {
 /// The replicated state that the schedulers need.
 #[derive(Clone, Debug)]
 pub struct Cluster<'a> {
-    /// Which group is to hold which shard.
+    /// Which store group is to hold which shard.
     pub config: &'a Config,
     /// Replicas that a shard is to have.
     pub replicas: usize,

@@ -79,7 +79,7 @@ impl ShardView {
 /// The cluster, as the controller's leader sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterView {
-    /// Which group is to hold which shard.
+    /// Which store group is to hold which shard.
     pub config: Config,
     /// Replicas that a shard is to have.
     pub replicas: usize,

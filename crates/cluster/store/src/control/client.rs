@@ -1,9 +1,9 @@
 //! The client through which this store sends commands to the controller (shard 0), wherever its leader is.
 //!
-//! A command is an ordinary write to shard 0 under one of this store's sessions (S6). It is retried until it is
-//! answered, and the session deduplicates the retries. It can still run twice if shard 0 has forgotten the session (S3)
-//! or this process restarts, so every command must tolerate that. Ids that are allocated twice, for example, are merely
-//! wasted.
+//! A command is an ordinary write to shard 0 under one of this store's exactly-once sessions (S6). It is retried until
+//! it is answered, and the session deduplicates the retries. It can still run twice if shard 0 has forgotten the
+//! session (S3) or this process restarts, so every command must tolerate that. Ids that are allocated twice, for
+//! example, are merely wasted.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,7 @@ pub(crate) struct ControllerClient {
     commands: BTreeMap<u64, SentCommand>,
     /// The number of commands so far.
     count: u64,
-    /// This node's registration, once the driver has reported it.
+    /// This node's registration, once the driver (the server or the simulator) has reported it.
     registration: Option<Registration>,
     /// Whether the controller has confirmed the registration.
     is_registered: bool,

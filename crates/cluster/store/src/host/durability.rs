@@ -5,8 +5,8 @@
 //! to a snapshot that the engine has lost.
 //!
 //! So each later step is queued here as a [`Next`], under the engine batch or log write that must be durable first.
-//! When the driver reports that, `Store::take_step` runs the step. The queue is only in memory; after a crash
-//! `store::open` works out the remaining steps from what it finds on disk.
+//! When the driver (the server or the simulator) reports that, `Store::take_step` runs the step. The queue is only in
+//! memory; after a crash `store::open` works out the remaining steps from what it finds on disk.
 //!
 //! | sequence | steps |
 //! | --- | --- |

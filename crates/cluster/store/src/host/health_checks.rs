@@ -18,7 +18,7 @@ const MARGIN_PART: u64 = 8;
 const STALLED_US: u64 = 30_000_000;
 
 impl Host {
-    /// Updates the "full" state from the free space that the driver has measured.
+    /// Updates the "full" state from the free space that the driver (the server or the simulator) has measured.
     pub(crate) fn disk_space(&mut self, available_bytes: u64) {
         let mark = self.options.low_space_bytes;
         let enough = if self.health.own.is_full {

@@ -1,5 +1,5 @@
-//! Starts background jobs, which the driver runs on its thread pools, and extends the deadlines of requests that wait
-//! for them.
+//! Starts background jobs, which the driver (the server or the simulator) runs on its thread pools, and extends the
+//! deadlines of requests that wait for them.
 
 use quorate_proto::{Feature, Outcome};
 use quorate_storage::engine::EngineError;

@@ -1,4 +1,5 @@
-//! Implements the interface through which a model sends messages to other stores, to other workers and to the driver.
+//! Implements the interface through which a model sends messages to other stores, to other workers and to the driver
+//! (the server or the simulator).
 
 use bytes::Bytes;
 use quorate_proto::{Answer, Feature, PeerMessage, Published, Topic};

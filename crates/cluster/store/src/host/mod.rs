@@ -166,7 +166,7 @@ impl Host {
         }
     }
 
-    /// Reports an outcome to the driver of a worker.
+    /// Reports an outcome to a worker's driver (the server or the simulator).
     pub(crate) fn reply_at(&mut self, (worker, id): (usize, RequestId), outcome: ClientOutcome) {
         if worker == self.worker().number {
             self.out.replies.push((id, outcome));
@@ -194,7 +194,7 @@ impl Host {
             .after_log(LogToken(self.turn.last_token().0 + 1), shard, next);
     }
 
-    /// Hands the turn's log writes to the driver.
+    /// Hands this event-loop iteration's log writes to the driver.
     pub(crate) fn give_to_log(&mut self, times: Times, writes: LogWrites) {
         let (shared, large) = writes.finish();
         // The time that large writes take says little about the disk's health.

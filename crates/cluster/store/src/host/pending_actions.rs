@@ -22,8 +22,8 @@ pub(crate) struct PendingActions {
     instructions: Vec<Instruction>,
     /// Shards that got their state from a split. Snapshots that are being received for them are no longer needed.
     obsolete_snapshots: Vec<ShardId>,
-    /// Shards whose replica is to be removed, with the report that says so. Removal happens between turns, because it
-    /// changes the indexes of other replicas.
+    /// Shards whose replica is to be removed, with the report that says so. Removal happens between turns (event-loop
+    /// iteration), because it changes the indexes of other replicas.
     to_remove: Vec<(ShardId, ShardInfo)>,
 }
 
@@ -49,7 +49,7 @@ pub(crate) enum RequestEvent {
 /// Why the store has sent a command to the controller.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Purpose {
-    /// The driver asked for it, and gets the answer.
+    /// The driver (the server or the simulator) asked for it, and gets the answer.
     Driver(RequestId),
     /// The driver changes the users.
     Users(RequestId),

@@ -122,7 +122,7 @@ fn create(
     own: ReplicaId,
     leader: (ReplicaId, StoreId),
 ) -> Result<(), StoreError> {
-    // Data and sessions share a space, as after a snapshot.
+    // Data and exactly-once sessions share a space (key prefix), as after a snapshot.
     let space = host.spaces.take();
     let descriptor = Descriptor {
         shard,

@@ -3,7 +3,7 @@
 //!
 //! A split is an entry in the parent's log, so all replicas split at the same point. The leader proposes it only while
 //! no membership change is in progress, and serves no lease reads until it has applied it (L3). A background job
-//! divides the session table, and the result is written as one engine batch:
+//! divides the exactly-once session table, and the result is written as one engine batch:
 //!
 //! - The parent's span shrinks, and the epoch version of both shards rises.
 //! - The child starts at the log position at which every shard starts, with a replica on each store that has a voter.

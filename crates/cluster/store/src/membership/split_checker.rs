@@ -170,7 +170,8 @@ pub(crate) fn plan_split(shards: &mut Shards, at: usize, border: Option<&Address
     });
 }
 
-/// Starts a job that measures the next slice. After the last slice, chooses the border if the shard should be split.
+/// Starts a job that measures the next slice. After the last slice, chooses the border (split key) if the shard should
+/// be split.
 fn measure(host: &mut Host, shards: &mut Shards, times: Times, at: usize) -> Result<(), StoreError> {
     let replica = &mut shards[at];
     let descriptor = replica.descriptor().clone();

@@ -133,8 +133,8 @@ impl<'a> Applying<'a> {
         kv::key_stats::settle(&mut self.txn, descriptor.spaces())
     }
 
-    /// Begins a command at the shard's time `stamp_ms`. Also called for a duplicate whose session already has the
-    /// answer.
+    /// Begins a command at the shard's time `stamp_ms`. Also called for a duplicate whose exactly-once session already
+    /// has the answer.
     #[inline]
     pub(crate) fn begin_command(&mut self, (index, term): (Index, Term), stamp_ms: u64, command: &Command) {
         let wall_ms = command.wall_ms().unwrap_or(stamp_ms);

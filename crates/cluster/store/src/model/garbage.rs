@@ -15,7 +15,7 @@ use crate::records::descriptor::Descriptor;
 /// Keys that nothing refers to.
 #[derive(Clone, Debug)]
 pub(crate) enum Garbage {
-    /// A range of keys in a space.
+    /// A range of keys in a space (key prefix).
     Keys(Space, (Vec<u8>, Vec<u8>)),
     /// The entries of these spans in the expiry index. The index is not sorted by slot, so all of it is scanned,
     /// starting after the given engine key if there is one.
@@ -73,7 +73,7 @@ fn keys_of(space: Space, span: &Span) -> Vec<Garbage> {
     ranges.map(|range| Garbage::Keys(space, range)).collect()
 }
 
-/// The data and sessions of a shard.
+/// The data and exactly-once sessions of a shard.
 pub(crate) fn all_of(spaces: Spaces, span: &Span) -> Vec<Garbage> {
     let space = spaces.sessions;
     let mut all = match span.key_space() {

@@ -1,8 +1,8 @@
 //! The data models: what requests and log entries mean. No other part of the store knows a data model (docs/adr/0017).
 //!
-//! Each replica has a [`Model`]. The store routes a request, looks up its session, replicates it or confirms
-//! leadership, and then calls the model. The model gets the engine, a transaction and the state of its shard. It
-//! returns what the store is to do, and never proposes or replies itself.
+//! Each replica has a [`Model`]. The store routes a request, looks up its exactly-once session, replicates it or
+//! confirms leadership, and then calls the model. The model gets the engine, a transaction and the state of its shard.
+//! It returns what the store is to do, and never proposes or replies itself.
 //!
 //! | file | contents |
 //! | --- | --- |

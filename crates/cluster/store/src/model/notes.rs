@@ -15,7 +15,7 @@ pub(crate) enum Note {
     SweptKeys,
     SweptElements,
     SweptDatabases,
-    /// The write with this seed has its answer. Its client may have been blocked.
+    /// The write that this random seed identifies has its answer. Its client may have been blocked.
     Answered(u64),
     /// The command's rows need a newer cluster version than its entry shows.
     Needs(Feature),

@@ -86,7 +86,7 @@ pub(super) fn ranges(space: Space, span: &Span) -> Vec<(Vec<u8>, Vec<u8>)> {
     quorate_model_ordered::ranges(shard_in(space, span)).collect()
 }
 
-/// Exports the rows after `after`, without their space prefix: about `bytes_max` bytes, and at least one row if any is
+/// Exports the rows after `after`, without their key prefix: about `bytes_max` bytes, and at least one row if any is
 /// left.
 pub(super) fn export(
     view: &dyn View,

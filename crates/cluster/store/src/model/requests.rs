@@ -1,5 +1,5 @@
-//! Properties of a request that the store needs for routing, sessions and admission. They follow from the request
-//! alone, so no replica is needed.
+//! Properties of a request that the store needs for routing, exactly-once sessions and admission. They follow from the
+//! request alone, so no replica is needed.
 
 use bytes::Bytes;
 use quorate_model_redis as kv;

@@ -1,5 +1,5 @@
-//! The work that the store hands to the driver, to run on a thread with a Lua interpreter: a shard's scripts, or a pass
-//! over a cross-shard batch.
+//! The work that the store hands to the driver (the server or the simulator), to run on a thread with a Lua
+//! interpreter: a shard's scripts, or a pass over a cross-shard batch.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

@@ -36,7 +36,7 @@ pub(crate) fn split_off(
     }
 }
 
-/// Exports about `bytes_max` bytes of the rows after `after` for a Raft snapshot, without their space prefix.
+/// Exports about `bytes_max` bytes of the rows after `after` for a Raft snapshot, without their key prefix.
 pub(crate) fn export(
     view: &dyn View,
     spaces: Spaces,
@@ -46,7 +46,7 @@ pub(crate) fn export(
 ) -> Result<Exported, EngineError> {
     if span.key_space().is_some() {
         let pairs = ordered::export(view, spaces.data, span, after, bytes_max)?;
-        // The session table sorts after these rows, and is exported by later calls.
+        // The exactly-once session table sorts after these rows, and is exported by later calls.
         if let Some((last, _)) = pairs.last() {
             let more = Some(last.clone());
             return Ok(Exported { pairs, more });

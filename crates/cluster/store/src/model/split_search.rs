@@ -1,4 +1,4 @@
-//! Measures a shard in slices, and finds the border with about half of its data on either side.
+//! Measures a shard in slices, and finds the border (split key) with about half of its data on either side.
 
 use quorate_model_ordered::Survey;
 use quorate_request::{Address, KeySpace};

@@ -31,7 +31,7 @@ pub(crate) trait WorkerIo {
     fn pass_to_workers(&mut self, message: PeerMessage);
     /// Tells the other workers that a topic has gone from `before` to `now` subscribers at this one.
     fn tell_subscribers(&mut self, topic: Topic, before: u32, now: u32);
-    /// Gives the driver messages for its clients.
+    /// Gives the driver (the server or the simulator) messages for its clients.
     fn deliver(&mut self, published: Published);
     fn notify(&mut self, notice: Notice);
     /// Answers an `Input::Confirm`.

@@ -1,4 +1,5 @@
-//! Background jobs: work that the driver runs on other threads, because it is long or waits for the disk (rules J).
+//! Background jobs: work that the driver (the server or the simulator) runs on other threads, because it is long or
+//! waits for the disk (rules J).
 //!
 //! A job owns all that it needs, usually a snapshot of the engine. Jobs finish in any order, and are lost in a crash.
 //! The result becomes visible only when the driver passes it back to the store, which keeps the store deterministic.

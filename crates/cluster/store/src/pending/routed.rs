@@ -18,7 +18,7 @@ pub(crate) struct OrderingQueueKey {
 pub(crate) enum AnswerLimit {
     Any,
     Bytes(u32),
-    /// The read is deferred until the driver resumes it.
+    /// The read is deferred until the driver (the server or the simulator) resumes it.
     Deferred,
     /// The limit in bytes with which a deferred read was resumed.
     Resumed(u32),
@@ -48,7 +48,7 @@ pub(crate) struct Routed {
     pub(crate) since_us: u64,
     /// Set if the outcome of an attempt at this write is unknown, with the reason. The write may have run.
     pub(crate) unsure: Option<UnknownReason>,
-    /// The shard for which this node opened the write's session (S6).
+    /// The shard for which this node opened the write's exactly-once session (S6).
     pub(crate) own_session: Option<ShardId>,
     /// The write, while the request only asks whether it ran (rule 2). The request's body is an `Op::Settle` then.
     pub(crate) in_question: Option<Box<ForwardBody>>,

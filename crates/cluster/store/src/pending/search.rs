@@ -1,5 +1,5 @@
-//! The store's internal reads, such as the search for expired sessions. They run on the reactor thread if they are
-//! quick, and otherwise in a background job (J4).
+//! The store's internal reads, such as the search for expired exactly-once sessions. They run on the reactor thread if
+//! they are quick, and otherwise in a background job (J4).
 
 use quorate_model_common::Budgeted;
 use quorate_storage::engine::EngineError;
@@ -11,7 +11,7 @@ pub(crate) type Rows<'a> = Budgeted<'a>;
 
 /// Access to the engine for work that no client's request drives.
 pub(crate) trait Searcher {
-    /// Runs `work` on this thread. Returns `None` if it exceeds the turn's budget or needs the disk.
+    /// Runs `work` on this thread. Returns `None` if it exceeds this event-loop iteration's budget or needs the disk.
     fn try_here<T>(
         &mut self,
         work: impl FnOnce(&Rows<'_>) -> Result<T, EngineError>,

@@ -12,7 +12,8 @@ use crate::time::Times;
 pub(crate) enum Waiter {
     /// A client of this node.
     Client(Ticket),
-    /// A client of this node whose request may be tried again: a write with a session, or see [`Waiter::retrying`].
+    /// A client of this node whose request may be tried again: a write with an exactly-once session, or see
+    /// [`Waiter::retrying`].
     Session(Box<Routed>),
     /// Clients of this node whose SETs share an entry.
     SetBatch(Box<SealedSetBatch>),
@@ -29,8 +30,8 @@ impl Waiter {
     }
 }
 
-/// The SET batch that is being filled. While it is not empty, an empty payload reserves its position among the turn's
-/// writes.
+/// The SET batch that is being filled. While it is not empty, an empty payload reserves its position among this
+/// event-loop iteration's writes.
 #[derive(Default)]
 pub(crate) struct SetBatch {
     pub(crate) tickets: Vec<Ticket>,

@@ -70,7 +70,7 @@ pub(crate) struct Timeouts {
 
 impl Interruption {
     /// The outcome of an interrupted request. The client's node tries it again after `NotLeader` and `Busy`, and after
-    /// `Unknown` if it has a session. `Late` is final.
+    /// `Unknown` if it has an exactly-once session. `Late` is final.
     pub(crate) fn outcome(self, progress: Progress) -> Outcome {
         match progress {
             Progress::NotProposed => match self {

@@ -54,7 +54,8 @@ pub struct Descriptor {
     pub membership: Membership,
     /// The key prefix of the shard's data in this store's engine.
     pub space: Space,
-    /// The key prefix of the shard's session table. The same as `space` until the shard is flushed or split.
+    /// The key prefix of the shard's exactly-once session table. The same as `space` until the shard is flushed or
+    /// split.
     pub sessions: Space,
     /// Whether `space` may also contain keys of other shards, because a split copies no data.
     pub is_shared: bool,

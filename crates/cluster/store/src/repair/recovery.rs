@@ -291,8 +291,8 @@ pub(crate) fn lead_alone(host: &mut Host, shards: &mut Shards, at: usize) -> Res
     Ok(())
 }
 
-/// Recreates a shard here, empty, because no replica survived. All existing sessions count as forgotten (S3), since
-/// nobody knows whether their writes were applied.
+/// Recreates a shard here, empty, because no replica survived. All existing exactly-once sessions count as forgotten
+/// (S3), since nobody knows whether their writes were applied.
 fn create_empty(
     host: &mut Host,
     shards: &mut Shards,
@@ -327,7 +327,7 @@ fn create_empty(
     let mut txn = Txn::new(&*host.engine);
     sessions::put_totals(&mut txn, space, &totals);
     unsplittables::begin(&mut txn, &descriptor);
-    // The new space has no rows to read.
+    // The new space (key prefix) has no rows to read.
     let given_up = unsplittables::give_up(&Excerpt::default(), &descriptor, dedicated)?;
     descriptor.given_away = given_up.given_away;
     for (key, value) in [descriptor.record(), applied.record(shard)] {

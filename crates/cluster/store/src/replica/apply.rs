@@ -69,7 +69,7 @@ pub(crate) struct Batch {
     pub(crate) ended: Vec<DecidedWrite>,
     /// The indexes of the replicas whose membership has changed.
     pub(crate) new_members: Vec<usize>,
-    /// Bytes that long answers may still take in this turn.
+    /// Bytes that long answers may still take in this turn (event-loop iteration).
     room_bytes: u64,
     /// An empty vector, kept so that runs can reuse its allocation.
     results: Vec<CommandResult>,
@@ -108,8 +108,8 @@ impl Batch {
     }
 
     /// Charges the answers from `since` on to the turn's memory budget, and drops those that exceed it. Short entries
-    /// can produce any amount of answers, and the driver can send them only after the turn. A write with a session asks
-    /// for its answer again.
+    /// can produce any amount of answers, and the driver (the server or the simulator) can send them only after the
+    /// turn. A write with an exactly-once session asks for its answer again.
     #[cold]
     fn limit_last_answer(&mut self, since: usize) {
         for write in &mut self.ended[since..] {
@@ -229,7 +229,7 @@ impl Replica {
 
 /// Applies a membership change. Configuration, members and epoch change together, in the batch of the entry (P4).
 fn apply_change(replica: &mut Replica, index: Index, change: &ConfChange) -> Result<Answer, StoreError> {
-    let is_obsolete = replica.is_void(index);
+    let is_obsolete = replica.is_obsolete(index);
     let descriptor = &mut replica.descriptor;
     let shard = descriptor.shard;
     let mut change = Cow::Borrowed(change);
@@ -248,10 +248,9 @@ fn apply_change(replica: &mut Replica, index: Index, change: &ConfChange) -> Res
             answer = Answer::Error(error);
         }
     } else if !steps::is_allowed(&descriptor.membership, &change) {
-        let changes = &mut change.to_mut().changes;
-        changes
-            .iter_mut()
-            .for_each(|single| single.replica = ReplicaId(0));
+        for single in &mut change.to_mut().changes {
+            single.replica = ReplicaId(0);
+        }
     }
     let conf_state = replica
         .raft

@@ -26,7 +26,8 @@ use crate::pending::jobs::{JobKind, Wake};
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::time::Times;
 
-/// A job starts no further entry after this many entries or rows, because the reactor answers all of them in one turn.
+/// A job starts no further entry after this many entries or rows, because the reactor answers all of them in one turn
+/// (event-loop iteration).
 const ENTRIES_MAX: usize = 1024;
 const ROWS_MAX: u64 = 8192;
 

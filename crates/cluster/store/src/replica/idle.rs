@@ -78,8 +78,8 @@ impl Replica {
                 .all(|(id, _)| self.raft.progress(id).is_some_and(follows) && is_current(id))
     }
 
-    /// When, by the steady clock, the leader next has keys or sessions to remove. `None` if it has such work, or does
-    /// not know (Z4).
+    /// When, by the steady clock, the leader next has keys or exactly-once sessions to remove. `None` if it has such
+    /// work, or does not know (Z4).
     pub(crate) fn next_work_ms(&mut self) -> Option<u64> {
         let sessions_ms = self.next_session_expiry_ms()?;
         let (model, shard) = self.lend();

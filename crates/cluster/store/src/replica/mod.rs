@@ -96,7 +96,7 @@ struct Writes {
     stamp_ms: u64,
 }
 
-/// The leader's state for expiring sessions (S3).
+/// The leader's state for expiring exactly-once sessions (S3).
 #[derive(Default)]
 struct SessionExpiry {
     /// Whether an `ExpireSessions` entry is proposed and not yet applied.

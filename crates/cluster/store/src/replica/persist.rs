@@ -12,7 +12,8 @@ use crate::error::StoreError;
 use crate::host::Host;
 
 impl Replica {
-    /// Adds the core's work to the turn's log writes. Returns the responses that need not wait for a write.
+    /// Adds the core's work to this event-loop iteration's log writes. Returns the responses that need not wait for a
+    /// write.
     pub(crate) fn append(
         &mut self,
         host: &mut Host,

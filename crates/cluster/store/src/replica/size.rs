@@ -5,7 +5,7 @@ use quorate_model_common::Space;
 /// The estimated size of a shard.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Size {
-    /// The bytes of the last count, with the shard's version and data space at that time.
+    /// The bytes of the last count, with the shard's version and data space (key prefix) at that time.
     counted: Option<(u64, (u64, Space))>,
     /// Bytes of entries that were applied since then.
     written: u64,

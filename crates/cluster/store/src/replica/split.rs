@@ -1,4 +1,5 @@
-//! Computes the rows that a split writes. This reads the whole session table, so it runs in a background job.
+//! Computes the rows that a split writes. This reads the whole exactly-once session table, so it runs in a background
+//! job.
 
 use quorate_model_common::{Txn, sessions};
 use quorate_proto::{CommandError, OnDemand, SessionTotals};

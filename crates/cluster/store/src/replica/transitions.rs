@@ -146,7 +146,7 @@ impl Replica {
         self.mark_applied((entry.index, entry.term), entry_bytes(entry));
     }
 
-    /// Shrinks the shard by its new child's span. `kept` are the totals of the sessions that stay.
+    /// Shrinks the shard by its new child's span. `kept` are the totals of the exactly-once sessions that stay.
     pub(crate) fn split_off(&mut self, child: &Descriptor, kept: SessionTotals) {
         narrow(&mut self.descriptor, child);
         self.sessions = kept;

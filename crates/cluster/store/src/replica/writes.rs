@@ -26,9 +26,9 @@ impl Replica {
         times.wall_ms.max(self.writes.stamp_ms).max(self.applied.stamp_ms)
     }
 
-    /// The recorded outcome of a session's write, if the applied state has one (S4). It is final, so even a deposed
-    /// leader may report it. Returns `None` also if the first attempt is still in flight or the session is not in
-    /// memory. The write is then proposed again, and its entry finds the outcome of the first.
+    /// The recorded outcome of an exactly-once session's write, if the applied state has one (S4). It is final, so even
+    /// a deposed leader may report it. Returns `None` also if the first attempt is still in flight or the session is
+    /// not in memory. The write is then proposed again, and its entry finds the outcome of the first.
     pub(crate) fn known_outcome(
         &self,
         engine: &dyn Engine,

@@ -1,8 +1,8 @@
 //! Backpressure for large read results (rule 6 of `ordering_queues`).
 //!
 //! A read can carry a limit on the size of its answer. If the answer would be larger, the read is *deferred*: it
-//! returns to its ordering queue, and the driver resumes it when the client's connection can take that much output. A
-//! slow client therefore cannot make the node buffer large answers without bound.
+//! returns to its ordering queue, and the driver (the server or the simulator) resumes it when the client's connection
+//! can take that much output. A slow client therefore cannot make the node buffer large answers without bound.
 
 use quorate_proto::{Outcome, Response};
 use quorate_storage::StoreId;

@@ -1,8 +1,8 @@
 //! Routes each client request to the leader of its shard, on this store or another, or refuses it.
 //!
-//! Every forwarded write has a session, either the client's or one of this node's (S6). It can therefore be retried
-//! until its deadline, whatever happens to an attempt (O2; see `attempts`). Requests of one connection keep their
-//! order, whichever route they take (see `ordering_queues`).
+//! Every forwarded write has an exactly-once session, either the client's or one of this node's (S6). It can therefore
+//! be retried until its deadline, whatever happens to an attempt (O2; see `attempts`). Requests of one connection keep
+//! their order, whichever route they take (see `ordering_queues`).
 //!
 //! A request for a shard led by another worker of this store is forwarded too, but needs no session, because messages
 //! between workers are never lost.

@@ -3,7 +3,7 @@
 //! The requests of one stream (a connection) for one target (a slot) form an **ordering queue**. They must take effect
 //! in arrival order, whichever route they take. Several may be in flight at once, because a leader processes a
 //! connection's requests in order. But a request can *come back* for a retry, because it was not proposed (O1) or
-//! because it has a session and its outcome is unknown (O2). Six rules preserve the order:
+//! because it has an exactly-once session and its outcome is unknown (O2). Six rules preserve the order:
 //!
 //! 1. All requests in flight are at the same store. A request for another store waits until they have completed,
 //!    because neither store would know of the other's requests. A follower that serves reads counts as a separate store
@@ -311,7 +311,7 @@ impl OrderingQueues {
         self.ended(&ticket, false);
     }
 
-    /// Requeues a read until the driver resumes it (rule 6).
+    /// Requeues a read until the driver (the server or the simulator) resumes it (rule 6).
     pub(crate) fn defer(&mut self, mut routed: Routed) {
         let ticket = routed.ticket();
         routed.room = AnswerLimit::Deferred;

@@ -1,5 +1,5 @@
-//! The sessions that a node opens on behalf of clients that have none (S6). They deduplicate forwarded writes, which
-//! makes them safe to retry (O2). Each shard has a pool of sessions, which are replaced periodically.
+//! The exactly-once sessions that a node opens on behalf of clients that have none (S6). They deduplicate forwarded
+//! writes, which makes them safe to retry (O2). Each shard has a pool of sessions, which are replaced periodically.
 
 use std::collections::BTreeSet;
 use std::hash::Hasher;

@@ -265,7 +265,7 @@ mod tests {
     }
 
     /// Regression test: an old report claimed slots that the local replica had lost to a split. Requests for them
-    /// bounced between the router and that replica forever, within one turn.
+    /// bounced between the router and that replica forever, within one turn (event-loop iteration).
     #[test]
     fn a_report_from_before_a_split_claims_no_slots() {
         let mut router = router();

@@ -12,8 +12,8 @@ use quorate_storage::engine::{EngineError, Pair, Pairs, View};
 use crate::model::rsm::CONTROLLER;
 use crate::model::unsplittables;
 
-/// For a data shard, two rows: the session totals and the key spaces that have moved away. For the controller, all
-/// rows, since it keeps its state in memory anyway.
+/// For a data shard, two rows: the exactly-once session totals and the key spaces that have moved away. For the
+/// controller, all rows, since it keeps its state in memory anyway.
 #[derive(Default)]
 pub(crate) struct Excerpt(BTreeMap<Bytes, Bytes>);
 

@@ -87,7 +87,7 @@ pub(super) struct Sending {
     pub(super) view: Snapshot,
     pub(super) spaces: Spaces,
     pub(super) header: SnapshotHeader,
-    /// The send window. A chunk is identified by the key after which it begins, without the space prefix.
+    /// The send window. A chunk is identified by the key after which it begins, without the key prefix.
     pub(super) chunks: Chunks<Option<Bytes>>,
     /// Chunks that were read ahead and not yet sent. `reading` is the job that reads further ones.
     pub(super) ahead: VecDeque<Chunk>,

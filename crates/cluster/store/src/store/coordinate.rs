@@ -51,8 +51,8 @@ impl Store {
         self.host.answer(waiter, Outcome::Done(answer));
     }
 
-    /// Advances the coordinator. Runs just before the turn's proposals, so that a `Decide` is proposed in its batch's
-    /// term (C7).
+    /// Advances the coordinator. Runs just before this event-loop iteration's proposals, so that a `Decide` is proposed
+    /// in its batch's term (C7).
     #[inline(never)]
     pub(super) fn coordinate(&mut self, times: Times) -> Result<(), StoreError> {
         let at = self.update_coordinator_role();

@@ -13,7 +13,7 @@ use crate::replica::reads::ReadPolicy;
 use crate::shards::router::Place;
 use crate::time::Times;
 
-/// A fast-path read is not charged to the turn's budget, so it must be small.
+/// A fast-path read is not charged to this event-loop iteration's budget, so it must be small.
 const READ_ROWS_MAX: u64 = 64;
 
 impl Store {

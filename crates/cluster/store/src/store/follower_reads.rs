@@ -1,8 +1,9 @@
 //! Follower reads: a replica that does not lead answers reads from its own state (rules R4 to R7; Raft thesis §6.4).
 //!
 //! For a linearizable read, the follower asks the leader for a read index, and answers once it has applied that index. The
-//! reads that a replica gets in one turn share one such request. It is an ordinary forwarded read and not a Raft message,
-//! so a leader with a lease answers it without a quorum round. A stale read needs no index.
+//! reads that a replica gets in one turn (event-loop iteration) share one such request. It is an ordinary forwarded
+//! read and not a Raft message, so a leader with a lease answers it without a quorum round. A stale read needs no
+//! index.
 //!
 //! If anything goes wrong, the reads go to the leader: when the index does not come within a few ticks, the replica lags,
 //! the leader changes, or the shard is split. So no read waits here until its deadline.
@@ -186,7 +187,8 @@ impl FollowerReads {
 
 /// Reads the replica's applied state. The result is [`Served::ELSEWHERE`] if only the leader can answer.
 fn serve(parts: &mut Parts<'_>, read: &FollowerRead, wall_ms: u64) -> Result<Served, EngineError> {
-    // R6: after a split the key's rows are still in this space, but the index says nothing about the shard that has them.
+    // R6: after a split the key's rows are still in this space (key prefix), but the index says nothing about the shard
+    // that has them.
     let can_serve = |replica: &&Replica| {
         replica.is_readable() && model::moved_address(replica.descriptor(), &read.query).is_none()
     };

@@ -1,8 +1,8 @@
 //! The entry point of requests at a shard's leader.
 //!
-//! A write is checked against its session, the model's admission rules and the free disk space, and then goes to the
-//! replica to be proposed. A read is confirmed by the lease or a read index, and then served. Either may first have to
-//! wait in the sequencer.
+//! A write is checked against its exactly-once session, the model's admission rules and the free disk space, and then
+//! goes to the replica to be proposed. A read is confirmed by the lease or a read index, and then served. Either may
+//! first have to wait in the sequencer.
 
 use quorate_proto::{Answer, ForwardBody, Op, Outcome, Session, SessionWrite};
 
@@ -107,8 +107,8 @@ impl Store {
         if let Some(identity) = &session
             && let Some(outcome) = replica.known_outcome(&*host.engine, times, identity, &op)?
         {
-            // A replica that was elected in this turn has not yet re-sent the messages that the first attempt published
-            // (E9).
+            // A replica that was elected in this turn (event-loop iteration) has not yet re-sent the messages that the
+            // first attempt published (E9).
             let (shard, term) = (replica.descriptor().shard, replica.raft.term());
             if replica.is_leader() {
                 self.services.pubsub.elected(host, times.mono_us, shard, term);

@@ -22,7 +22,7 @@ const IDLE_BYTES: u64 = 64 << 10;
 const STEP_ENTRIES: u64 = 2_048;
 
 impl Store {
-    /// Has the driver make the engine durable, if anything waits for that.
+    /// Has the driver (the server or the simulator) make the engine durable, if anything waits for that.
     #[inline]
     pub(super) fn ask_for_durability(&mut self) {
         let host = &mut self.host;

@@ -39,8 +39,8 @@ impl Parts<'_> {
         (model, context)
     }
 
-    /// Serves a confirmed read from a leader's applied state. If that would exceed the turn's budget or wait for the
-    /// disk, the result is a job (J1).
+    /// Serves a confirmed read from a leader's applied state. If that would exceed this event-loop iteration's budget
+    /// or wait for the disk, the result is a job (J1).
     #[inline(always)]
     pub(super) fn read(
         &mut self,

@@ -108,7 +108,7 @@ impl Store {
         self.host.peers.link(store)
     }
 
-    /// Takes a message from the worker link of a peer's worker.
+    /// Takes a message from the worker link (per-worker connection) of a peer's worker.
     pub(super) fn worker_link(
         &mut self,
         times: Times,

@@ -41,7 +41,7 @@ pub(super) struct ReadQueue {
     reads: BTreeMap<ReadPlace, (Reader, State)>,
     /// The places of the reads in [`State::AwaitsWrite`]. Some of them may have moved on since.
     awaiting_write: BTreeSet<ReadPlace>,
-    /// How many jobs the driver has, including those whose read has timed out.
+    /// How many jobs the driver (the server or the simulator) has, including those whose read has timed out.
     jobs: BTreeMap<JobKind, usize>,
     /// The number in the newest place.
     last_number: u64,

@@ -65,7 +65,7 @@ pub struct ReplicaStatus {
     pub span: Span,
     /// Whether a change of the members is under way, as far as this replica has applied.
     pub changing: bool,
-    /// The totals of its session table (S3).
+    /// The totals of its exactly-once session table (S3).
     pub sessions: SessionTotals,
     /// Whether the engine has a snapshot to which the log is not yet reset (P5).
     pub installing: bool,

@@ -2,7 +2,7 @@
 //!
 //! For every replica with work it proposes the new writes, sends the messages, adds the new entries to one shared log
 //! write, and queues the committed entries to be applied. Responses that acknowledge entries or votes are sent only
-//! when the driver reports that log write as durable.
+//! when the driver (the server or the simulator) reports that log write as durable.
 
 use quorate_member::{LogToken, LogWrites};
 use quorate_proto::{Feature, PeerMessage, RaftEnvelope};

@@ -16,8 +16,8 @@ impl Store {
         self.host.worker()
     }
 
-    /// Messages for other workers, each with the number of its receiver. The driver takes them out and passes them to
-    /// [`Store::receive`] there: all of them, in order.
+    /// Messages for other workers, each with the number of its receiver. The driver (the server or the simulator) takes
+    /// them out and passes them to [`Store::receive`] there: all of them, in order.
     ///
     /// The driver must post them before it sends any message or reply. And before it gives a worker a client's request,
     /// it must deliver all messages that were posted for that worker when the request arrived (K4).

@@ -19,7 +19,7 @@ pub(crate) struct Team {
 #[derive(Clone)]
 pub(crate) struct Common {
     pub(crate) registry: Shared<Registry>,
-    /// This space and all above it have never been used in the engine.
+    /// This space (key prefix) and all above it have never been used in the engine.
     pub(crate) next_space: Shared<u32>,
     /// The highest version of the cluster that a worker has written to the engine.
     pub(crate) version: Shared<u16>,
@@ -64,7 +64,7 @@ impl Team {
         }
     }
 
-    /// The messages that the driver has not taken yet.
+    /// The messages that the driver (the server or the simulator) has not taken yet.
     pub(crate) fn mail(&mut self) -> &mut Vec<(usize, WorkerMessage)> {
         &mut self.mail
     }

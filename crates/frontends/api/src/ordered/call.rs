@@ -13,7 +13,8 @@ use crate::outcome::{Failed, Fault};
 /// A typed request about ordered keys. The store's answer is passed on unchanged.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Call {
-    /// Checks that the caller may see where regions are. If a key space is named, it is created unless it exists.
+    /// Checks that the caller may see where regions (shards of ordered keys) are. If a key space is named, it is
+    /// created unless it exists.
     Locate(Option<KeySpace>),
     /// Reads keys.
     Read {

@@ -64,7 +64,7 @@ pub fn authorize_write(user: &User, write: &OrderedWrite) -> Result<(), Forbidde
     }
 }
 
-/// Readers and writers alike need regions, timestamps and the safe point.
+/// Readers and writers alike need regions (shards of ordered keys), timestamps and the safe point.
 pub(super) fn may_look_up(user: &User) -> Result<(), Forbidden> {
     may(user, "set", [], None).or_else(|_| may(user, "get", [], None))
 }

@@ -1,4 +1,4 @@
-//! The Redis commands that a session understands, and Quorate's own.
+//! The Redis commands that a session (a connection's state) understands, and Quorate's own.
 //!
 //! Each file declares its commands with the `commands!` macro, next to their handlers, and `table` collects the
 //! declarations. A handler either replies at once, or makes requests through the session (see `connection`). A family

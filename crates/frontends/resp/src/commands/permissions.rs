@@ -35,7 +35,8 @@ pub(crate) fn check(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
             request.keys = args.iter().skip(4).map(|key| (key, Rights::BOTH)).collect()
         }
         "once" => {
-            // If there is no well-formed inner command, ONCE itself refuses the request or needs no permission.
+            // If there is no well-formed inner command, ONCE (the exactly-once wrapper) itself refuses the request or
+            // needs no permission.
             return once::inner(args).map_or(Ok(()), |(spec, inner)| check(user, spec, &inner));
         }
         "publish" | "spublish" | "subscribe" | "ssubscribe" | "psubscribe" => {

@@ -173,7 +173,7 @@ impl ClientSession {
     }
 
     /// Adds a message to the output. Returns false if the client has fallen too far behind, or if the message [may be
-    /// too old](ClientSession::may_be_too_old); the driver then closes the connection.
+    /// too old](ClientSession::may_be_too_old); the driver (the server's event loop) then closes the connection.
     #[must_use]
     pub fn deliver(&mut self, message: Message<'_>) -> bool {
         if self.ended() || !self.subscriptions.topics.contains_key(message.topic) {

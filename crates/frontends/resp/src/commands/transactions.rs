@@ -1,7 +1,7 @@
 //! Transactions: MULTI, EXEC, DISCARD, WATCH and UNWATCH.
 //!
-//! The session queues the commands between MULTI and EXEC. EXEC sends them as one request to the shard that has all
-//! their keys, or to the coordinator of cross-shard transactions, so that nothing runs in between.
+//! The session (a connection's state) queues the commands between MULTI and EXEC. EXEC sends them as one request to the
+//! shard that has all their keys, or to the coordinator of cross-shard transactions, so that nothing runs in between.
 //!
 //! WATCH is optimistic concurrency control. It asks the shard's leader for a mark (a version token) of each key. EXEC
 //! sends the marks along, and the leader uses them to tell whether a key has changed (rules V). With WATCHMARK and

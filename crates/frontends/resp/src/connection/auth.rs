@@ -2,8 +2,8 @@
 //! command.
 //!
 //! Users are replicated state, of which each node has a copy. While the node cannot be sure that its copy is current,
-//! commands wait; if it is cut off for too long, they are refused. Password hashing is slow, so the driver does it on
-//! another thread and the login command is then run again.
+//! commands wait; if it is cut off for too long, they are refused. Password hashing is slow, so the driver (the
+//! server's event loop) does it on another thread and the login command is then run again.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! What the driver lends a session for each call: the node's view of the cluster, and the lists that collect the
-//! session's requests.
+//! What the driver (the server's event loop) lends a session (a connection's state) for each call: the node's view of
+//! the cluster, and the lists that collect the session's requests.
 
 use std::sync::Arc;
 

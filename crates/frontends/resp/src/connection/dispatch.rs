@@ -10,8 +10,8 @@ use crate::commands::{data, once};
 use crate::failure::{Failure, Handled};
 use crate::wire::Args;
 
-/// The most requests that one call of [`ClientSession::process`] makes. Between two calls the driver returns the
-/// outcomes that are available at once.
+/// The most requests that one call of [`ClientSession::process`] makes. Between two calls the driver (the server's
+/// event loop) returns the outcomes that are available at once.
 pub(crate) const REQUESTS_PER_CALL: usize = 16;
 
 /// The most commands that one call runs, so that other clients get their turn. Commands on the fast path make no

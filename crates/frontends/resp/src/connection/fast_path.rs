@@ -1,8 +1,8 @@
 //! The fast path for simple commands on one key, such as GET and SET.
 //!
-//! Most of the cost of such a command is in creating, routing and tracking a request. So the session first offers it
-//! directly to the store's [`FastPath`], which accepts it if this worker leads the key's shard and the command has
-//! nothing to wait for. Otherwise it takes the ordinary path.
+//! Most of the cost of such a command is in creating, routing and tracking a request. So the session (a connection's
+//! state) first offers it directly to the store's [`FastPath`], which accepts it if this worker leads the key's shard
+//! and the command has nothing to wait for. Otherwise it takes the ordinary path.
 
 use quorate_proto::{Op, Query};
 use quorate_store::{FastPath, ReadFrom, Target, Times};
@@ -14,8 +14,8 @@ use super::reply_queue::Entry;
 use super::{ClientContext, ClientSession};
 
 impl ClientSession {
-    /// The store's fast path, unless the command would overtake one that it must follow, or is under ONCE or CLIENT
-    /// TRACKING.
+    /// The store's fast path, unless the command would overtake one that it must follow, or is under ONCE (the
+    /// exactly-once wrapper) or CLIENT TRACKING.
     #[inline(always)]
     fn fast_path<'c>(
         &mut self,

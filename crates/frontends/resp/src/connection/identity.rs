@@ -15,7 +15,7 @@ pub(crate) enum Label {
 
 #[derive(Debug)]
 pub(crate) struct Identity {
-    /// The id by which the driver finds the connection.
+    /// The id by which the driver (the server's event loop) finds the connection.
     pub(crate) id: u32,
     /// The answer to CLIENT ID.
     pub(crate) number: u64,

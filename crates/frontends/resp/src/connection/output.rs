@@ -9,7 +9,7 @@ const SHARED_BYTES_MIN: usize = 64 << 10;
 /// Larger buffers are freed as soon as they are empty; smaller ones when the connection has been idle for some seconds.
 pub(crate) const KEPT_BYTES_MAX: usize = 256 << 10;
 
-/// Encoded replies in the order of their commands. The driver sends from the front.
+/// Encoded replies in the order of their commands. The driver (the server's event loop) sends from the front.
 #[derive(Debug, Default)]
 pub struct Output {
     /// Finished chunks and large values, which are sent before `tail`.

@@ -1,4 +1,4 @@
-//! A request before the session has given it an id, a timeout and a routing mode.
+//! A request before the session (a connection's state) has given it an id, a timeout and a routing mode.
 
 use quorate_proto::ForwardBody;
 use quorate_storage::ShardId;

@@ -1,4 +1,4 @@
-//! Work that a session cannot do by itself, and asks its driver (the server's event loop) to do.
+//! Work that a session (a connection's state) cannot do by itself, and asks its driver (the server's event loop) to do.
 //!
 //! Examples are hashing a password, listing the clients of all nodes and registering a subscription. The session appends a
 //! [`PendingAction`] to a list that the driver empties after every call. If the action has a reply, the driver passes it back

@@ -55,7 +55,7 @@ pub(crate) enum Entry {
         /// The request's position in the group.
         part: u32,
     },
-    /// A command that the driver answers.
+    /// A command that the driver (the server's event loop) answers.
     Node(Protocol),
     /// A command that blocks the connection.
     Blocked(Protocol),

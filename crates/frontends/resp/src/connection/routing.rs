@@ -14,7 +14,7 @@ pub(crate) struct Routing {
     pub(crate) is_direct: bool,
     pub(crate) read_from: ReadFrom,
     pub(crate) numbering: Numbering,
-    /// The selected database, in the cluster's numbering.
+    /// The selected database, by the cluster's database numbers, which may differ from the clients'.
     pub(crate) database: u8,
     /// The wall clock at which the client is assumed to have last learned which nodes lead shards.
     pub(crate) knows_leaders_ms: u64,

@@ -83,7 +83,7 @@ pub(crate) struct Group {
     /// The slot of the first key, for MOVED.
     pub(crate) slot: u16,
     pub(crate) write: bool,
-    /// The session and sequence number of the whole command (S5), if it came with ONCE.
+    /// The session and sequence number of the whole command (S5), if it came with ONCE (the exactly-once wrapper).
     pub(crate) once: Option<Session>,
     /// If set, the time of the last leader change when the command began. Another change makes it fail.
     pub(crate) leaders_changed_ms: Option<u64>,

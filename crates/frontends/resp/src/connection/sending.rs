@@ -1,7 +1,8 @@
 //! How command handlers make requests to the store.
 //!
 //! Each method here reserves an entry in the reply queue and appends requests to the [`ClientContext`], from which the
-//! driver takes them. A command makes either a single request or a group of them (`scatter_gather`).
+//! driver (the server's event loop) takes them. A command makes either a single request or a group of them
+//! (`scatter_gather`).
 
 use quorate_model_redis::slot_of;
 use quorate_proto::{COORDINATOR_SLOT, CrossShard, Feature, ForwardBody, Op, Query, Session, Work};

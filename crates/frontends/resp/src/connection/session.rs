@@ -69,7 +69,7 @@ pub struct ClientSession {
 pub(crate) struct Executing {
     /// The driver's monotonic clock.
     pub(crate) now_us: u64,
-    /// The command's session and sequence number, if it came with ONCE.
+    /// The command's session and sequence number, if it came with ONCE (the exactly-once wrapper).
     pub(crate) once: Option<Session>,
     /// The database of the keys that an EXEC watches, if it is not the selected one.
     pub(crate) watched_in: Option<u8>,

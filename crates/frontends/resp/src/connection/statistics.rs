@@ -22,7 +22,8 @@ use crate::wire::Args;
 pub(crate) struct Statistics {
     /// The name of the last command, and the wall clock when it arrived.
     last: Option<(&'static str, u64)>,
-    /// The counters of the command that is being executed. For ONCE, those of the wrapped write.
+    /// The counters of the command that is being executed. For ONCE (the exactly-once wrapper), those of the wrapped
+    /// write.
     current: Option<CommandCounters>,
     /// Where the duration of the current command is recorded. `None` if it is not timed.
     timed: Option<(Class, CommandCounters)>,

@@ -1,4 +1,5 @@
-//! A pass: one execution of a batch's transactions on the rows fetched so far. The driver runs it on a script thread.
+//! A pass: one execution of a batch's transactions on the rows fetched so far. The driver (the server or the simulator)
+//! runs it on a script thread.
 
 use std::cell::RefCell;
 use std::sync::Arc;

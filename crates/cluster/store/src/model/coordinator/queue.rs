@@ -16,7 +16,7 @@ use crate::pending::waiters::Waiter;
 use crate::pending::waiting::{Interruption, Progress, Timeouts};
 
 /// A batch admits no further transaction once it has this many, or once they are known to need `NEEDS_MAX` keys and
-/// sessions.
+/// exactly-once sessions.
 const MEMBERS_MAX: usize = 256;
 const NEEDS_MAX: usize = 2048;
 

@@ -1,5 +1,5 @@
 //! The state machine of a blocking command (BLPOP, XREAD and others) on the client's own node (rules W). The driver
-//! keeps it with the connection, and sends the requests that it asks for.
+//! (the server or the simulator) keeps it with the connection, and sends the requests that it asks for.
 //!
 //! Blocking is not replicated. The node sends a `Wait`, a long poll that the shard's leader answers when the command
 //! would find something (see `waits`). The node then sends the command as an ordinary request. If another client was
@@ -45,7 +45,8 @@ enum Stage {
     Waiting,
     /// The command itself is in flight.
     Taking,
-    /// Timed out, and making sure that no attempt under ONCE from an earlier connection has taken an element, or will.
+    /// Timed out, and making sure that no attempt under ONCE (the exactly-once wrapper) from an earlier connection has
+    /// taken an element, or will.
     Settling,
 }
 

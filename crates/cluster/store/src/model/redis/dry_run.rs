@@ -124,7 +124,7 @@ impl DryRun {
         given < RESERVATIONS_MAX
     }
 
-    /// Whether the command of a wait came with ONCE, and has run or never will.
+    /// Whether the command of a wait came with ONCE (the exactly-once wrapper), and has run or never will.
     fn has_answer(&self, txn: &Txn<'_>, wait: &Wait) -> Result<bool, EngineError> {
         let Some(session) = wait.session else {
             return Ok(false);

@@ -136,8 +136,8 @@ impl Listings {
         let Some((_, slots)) = self.sharded.remove(&part) else {
             return Answer::Nil;
         };
-        // Tell the client's node at which slot to continue. If it has not learned of a split yet, this shard ends before
-        // the slot that it expects.
+        // Tell the client's node at which slot to continue. If it has not learned of a split yet, this shard ends
+        // before the slot that it expects.
         *next = Some(ScanPosition {
             slot: page.end_slot.min(slots.end),
             hash: 0,

@@ -122,7 +122,7 @@ impl Redis {
     }
 }
 
-/// Gives the new shard of a split its generation counter and its key statistics.
+/// Gives the new shard of a split its generation counter (which numbers large collections) and its key statistics.
 pub(super) fn split_off(
     txn: &mut Txn<'_>,
     parent: &Descriptor,

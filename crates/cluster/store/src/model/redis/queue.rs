@@ -14,7 +14,7 @@ use crate::pending::waiters::{PendingRead, QueuedWrite};
 use crate::pending::waiting::{Timeouts, Waiting};
 use crate::time::Times;
 
-/// The round of scripts that the driver is running.
+/// The round of scripts that the driver (the server or the simulator) is running.
 #[derive(Debug)]
 pub(crate) struct Running {
     pub(super) number: u64,

@@ -1,7 +1,7 @@
 //! Executes a *round*: a shard's waiting scripts and the writes between them, in order, on one snapshot.
 //!
-//! The driver runs it on a script thread. It changes nothing, and only returns each script's effects, which the leader
-//! then proposes: see `rounds`.
+//! The driver (the server or the simulator) runs it on a script thread. It changes nothing, and only returns each
+//! script's effects, which the leader then proposes: see `rounds`.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -125,7 +125,7 @@ impl Round {
             });
             let standing = standing.transpose()?;
             if matches!(standing, Some(Standing::Settled(_))) {
-                // A duplicate. When its entry is applied, the session table supplies the original outcome.
+                // A duplicate. When its entry is applied, the exactly-once session table supplies the original outcome.
                 let repeat = |_| scripts::nothing(slot, b"ERR the script has run before");
                 effects.push(scripts::scripted(op).map(repeat));
                 continue;

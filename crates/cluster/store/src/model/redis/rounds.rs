@@ -100,7 +100,8 @@ impl Sequencer {
         Some(self.release_write(shard, queued))
     }
 
-    /// Returns the work for the driver, after [`Released::Round`]. No other round of this process may have the `number`.
+    /// Returns the work for the driver (the server or the simulator), after [`Released::Round`]. No other round of this
+    /// process may have the `number`.
     pub(crate) fn begin_round(&mut self, context: &Context<'_>, number: u64, cluster_version: u16) -> Round {
         let (shard, times, pubsub) = (&context.shard, context.times, &context.services.pubsub);
         let fits = |queued: &&QueuedWrite| fits_round(&queued.op) && belongs_to(shard, &queued.op);

@@ -40,8 +40,8 @@ impl Sequencer {
         self.output.answer(read.waiter, answer);
     }
 
-    /// Whether clients are blocked or have reservations. If so, each turn of the replica must end with
-    /// [`Sequencer::wake`].
+    /// Whether clients are blocked or have reservations. If so, each turn (event-loop iteration) of the replica must
+    /// end with [`Sequencer::wake`].
     #[inline]
     pub(crate) fn has_blocked(&self) -> bool {
         !self.waits.is_empty()

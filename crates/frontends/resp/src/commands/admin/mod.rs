@@ -136,7 +136,8 @@ pub const SUBCOMMANDS: &[(&str, &str)] = &[
     ),
 ];
 
-/// Runs the subcommands that a session can handle, and leaves all others to the driver.
+/// Runs the subcommands that a session (a connection's state) can handle, and leaves all others to the driver (the
+/// server's event loop).
 fn quorate(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let subcommand = args.get(1).to_ascii_lowercase();
     if matches!(

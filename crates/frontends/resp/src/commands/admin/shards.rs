@@ -21,7 +21,8 @@ const REPLICA_USAGE: Failure = Failure::Fixed(
 
 const NOT_UPGRADED: Failure = Failure::Fixed("ERR this is not possible until all nodes are upgraded");
 
-/// Parses the number of a database that can have a dedicated shard, in the cluster's numbering.
+/// Parses the number of a database that can have a dedicated shard, by the cluster's database numbers, which may differ
+/// from the clients'.
 pub(crate) fn database(text: &[u8]) -> Result<Unsplittable, Failure> {
     let number = arguments::number(text).and_then(|number: u64| u8::try_from(number).ok());
     let number = number.filter(|number| (1..DATABASES).contains(number));

@@ -95,9 +95,9 @@ impl ClientSession {
         self.blocking.is_some()
     }
 
-    /// Tells the session that nobody would read what a blocked command takes: the client has closed the connection, or
-    /// the node is stopping. A command that blocks then ends the session. The driver calls [`ClientSession::process`]
-    /// afterwards.
+    /// Tells the session (a connection's state) that nobody would read what a blocked command takes: the client has
+    /// closed the connection, or the node is stopping. A command that blocks then ends the session. The driver (the
+    /// server's event loop) calls [`ClientSession::process`] afterwards.
     pub fn hang_up(&mut self) {
         self.input.reach(Stage::HungUp);
     }

@@ -1,4 +1,5 @@
-//! CLIENT KILL: parses the filter, which the driver then applies to every session.
+//! CLIENT KILL: parses the filter, which the driver (the server's event loop) then applies to every session (a
+//! connection's state).
 
 use bytes::Bytes;
 use quorate_proto::{ClientFilter, ClientsQuery};

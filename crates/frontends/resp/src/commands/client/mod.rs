@@ -1,7 +1,8 @@
 //! CLIENT and most of its subcommands. `kill` has CLIENT KILL, and `basic` has PING, HELLO, AUTH, SELECT and the like.
 //!
 //! Outside cluster mode the cluster appears as one server, so CLIENT LIST, KILL and UNBLOCK reach the connections of
-//! all nodes. The driver puts the query to every session through [`ClientSession::answer`].
+//! all nodes. The driver (the server's event loop) puts the query to every session (a connection's state) through
+//! [`ClientSession::answer`].
 
 pub(crate) mod basic;
 pub(crate) mod kill;

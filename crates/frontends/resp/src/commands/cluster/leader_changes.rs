@@ -49,7 +49,7 @@ struct LedShards {
 }
 
 impl Leaders {
-    /// Records changes of leaders. The driver calls this whenever the routes have changed.
+    /// Records changes of leaders. The driver (the server's event loop) calls this whenever the routes have changed.
     pub fn follow(&mut self, routes: &[ShardRoute], wall_ms: u64) {
         let digest = routes.iter().fold(0, |digest, route| {
             mix(

@@ -46,7 +46,7 @@ impl ClientSession {
     /// an older release has recovered that shard to a state from before the database got its own.
     #[cold]
     pub(crate) fn refusal_between_databases(&self, words: &[Bytes], node: &NodeView) -> Option<&'static str> {
-        // A retry under ONCE must get the first answer, which only the shard has.
+        // A retry under ONCE (the exactly-once wrapper) must get the first answer, which only the shard has.
         if self.executing.once.is_some() {
             return None;
         }

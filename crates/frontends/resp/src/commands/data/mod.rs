@@ -289,7 +289,8 @@ impl ClientSession {
         watched: Option<Vec<(Bytes, u128)>>,
         shape: Shape,
     ) -> Handled {
-        // Only a write stores its answer for a retry, so everything under ONCE is sent as a write.
+        // Only a write stores its answer for a retry, so everything under ONCE (the exactly-once wrapper) is sent as a
+        // write.
         let writes = self.executing.once.is_some()
             || watched.as_ref().is_some_and(|watched| !watched.is_empty())
             || all.iter().any(|command| command.writes);

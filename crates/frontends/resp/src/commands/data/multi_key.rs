@@ -90,8 +90,9 @@ fn read_each(
         session.send_group(ctx, args, (slot, is_write, gather), (keys, make));
         return Ok(());
     }
-    // If all keys are in one slot, the command can be sent as one request. That is cheaper, and a follower can serve it.
-    // But its reply has a size limit that older releases did not have, so an upgraded cluster does not use it by default.
+    // If all keys are in one slot, the command can be sent as one request. That is cheaper, and a follower can serve
+    // it. But its reply has a size limit that older releases did not have, so an upgraded cluster does not use it
+    // by default.
     if (ctx.node.is_atomic || read_from == ReadFrom::Follower) && one_slot(session, args, 1).is_ok() {
         return data::send_whole(session, spec, args, ctx);
     }

@@ -42,7 +42,7 @@ fn public_words(spec: &CommandSpec, args: &Args) -> usize {
     }
 }
 
-/// The command inside ONCE, if it is a write of keys.
+/// The command inside ONCE (the exactly-once wrapper), if it is a write of keys.
 pub(super) fn write_of_once(spec: &CommandSpec, args: &Args) -> Option<Args> {
     let (inner, args) = (spec.name == "once").then(|| once::inner(args))??;
     (!inner.keys.is_empty() || inner.name == "exec" || ordered::is_raw_write(inner)).then_some(args)

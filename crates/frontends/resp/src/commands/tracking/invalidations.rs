@@ -103,7 +103,7 @@ impl ClientSession {
     }
 
     /// Tells the client that these keys have changed, or with `None` that any key may have. Returns false if the client
-    /// has fallen too far behind; the driver then closes the connection.
+    /// has fallen too far behind; the driver (the server's event loop) then closes the connection.
     #[must_use]
     pub fn invalidate(&mut self, keys: Option<&[Bytes]>, access: &Access) -> bool {
         let Some(invalidation) = self.choose_invalidation(keys, access) else {
@@ -178,7 +178,7 @@ impl ClientSession {
     /// Sends the invalidations that are due. Called after each reply, before any part of the next is written.
     #[cold]
     pub(crate) fn release_invalidations(&mut self) {
-        // The output of a session that has ended may stop within a reply.
+        // The output of a session (a connection's state) that has ended may stop within a reply.
         while !self.ended()
             && let Some(tracking) = &mut self.tracking
         {

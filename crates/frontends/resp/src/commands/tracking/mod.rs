@@ -1,8 +1,8 @@
 //! CLIENT TRACKING: server-assisted client-side caching.
 //!
 //! The connection's worker keeps the table of which client caches which keys, and hears of the changes in all shards.
-//! The session tells the worker which keys it reads, and `invalidations` delivers the worker's notices to the client in
-//! a safe order (E8).
+//! The session (a connection's state) tells the worker which keys it reads, and `invalidations` delivers the worker's
+//! notices to the client in a safe order (E8).
 
 mod invalidations;
 mod options;
@@ -49,7 +49,7 @@ commands! {
     }
 }
 
-/// Work for CLIENT TRACKING that a session asks its driver to do.
+/// Work for CLIENT TRACKING that a session asks its driver (the server's event loop) to do.
 #[derive(Debug)]
 #[allow(missing_docs, reason = "the variants explain their fields")]
 pub enum TrackingPendingAction {
@@ -187,7 +187,7 @@ impl ClientSession {
             }
             self.invalidate_after_block(entry_id, keys);
         } else {
-            // ONCE has already passed through here with its inner command.
+            // ONCE (the exactly-once wrapper) has already passed through here with its inner command.
             if spec.name != "once" {
                 self.invalidate_own_write(self.request_id(entry_id), ctx);
             }

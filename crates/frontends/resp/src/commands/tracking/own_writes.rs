@@ -1,8 +1,8 @@
 //! Invalidates a client's cache together with the reply to its own cross-shard write (E8).
 //!
 //! The coordinator replies one commit before the shards apply the write and report its keys. In between, the client
-//! would read the old values from its cache. So the session invalidates every key that the write may change, which can
-//! be more than it does change.
+//! would read the old values from its cache. So the session (a connection's state) invalidates every key that the write
+//! may change, which can be more than it does change.
 
 use bytes::Bytes;
 use quorate_model_redis::commands;

@@ -1,7 +1,8 @@
 //! Backpressure for reads whose replies are much longer than expected.
 //!
 //! Each read carries a limit for its answer: the more requests are ahead of it, the lower. If the answer would exceed
-//! the limit, the store defers the read, and the session resumes it once the client has read the earlier replies.
+//! the limit, the store defers the read, and the session (a connection's state) resumes it once the client has read the
+//! earlier replies.
 
 use quorate_store::{Deferred, RequestId};
 
@@ -76,7 +77,7 @@ impl ClientSession {
         (!is_full).then_some(at)
     }
 
-    /// The next read that the driver is to resume, with its new limit.
+    /// The next read that the driver (the server's event loop) is to resume, with its new limit.
     #[inline]
     pub fn resume(&mut self) -> Option<(Deferred, u32)> {
         let at = self.resumable()?;

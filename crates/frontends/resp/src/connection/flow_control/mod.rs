@@ -1,9 +1,9 @@
-//! Backpressure: limits how much a session reads and has in flight, so that its memory stays bounded whatever its
-//! client does.
+//! Backpressure: limits how much a session (a connection's state) reads and has in flight, so that its memory stays
+//! bounded whatever its client does.
 //!
 //! Most clients send a whole pipeline before they read a reply. If the session stopped reading while replies wait, both
 //! sides would deadlock. So it stops running commands while too many replies wait, but keeps reading the client's input
-//! ahead, up to a limit that the driver sets ([`ClientSession::wants_input`]).
+//! ahead, up to a limit that the driver (the server's event loop) sets ([`ClientSession::wants_input`]).
 
 mod deferred;
 

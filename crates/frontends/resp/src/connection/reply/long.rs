@@ -1,8 +1,8 @@
 //! Streams long replies, so that they neither take much memory nor stall other clients.
 //!
-//! The store returns a very long answer in parts, and the session requests the next part only when the client has read
-//! the earlier ones. Each part, like a long answer that arrives whole, is encoded in slices, between which the driver
-//! serves other clients.
+//! The store returns a very long answer in parts, and the session (a connection's state) requests the next part only
+//! when the client has read the earlier ones. Each part, like a long answer that arrives whole, is encoded in slices,
+//! between which the driver (the server's event loop) serves other clients.
 
 use std::iter::{Peekable, once};
 

@@ -35,7 +35,7 @@ pub(crate) enum Shape {
     BulkOrEmpty,
     /// A list from the controller (QUORATE MAP, REGISTRY and the like).
     Controller(Listing),
-    /// OK. The session keeps the marks that the answer contains (WATCH).
+    /// OK. The session (a connection's state) keeps the marks that the answer contains (WATCH).
     Watched,
     /// The marks of the keys (WATCHMARK).
     Marks,

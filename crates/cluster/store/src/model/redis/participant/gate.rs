@@ -149,7 +149,8 @@ impl Sequencer {
             return BROKEN;
         };
         let written = Slots::written_by(prepare);
-        // Session rows and the generation counter are not covered by slot locks, so a Prepare must not write them.
+        // Session rows and the generation counter (which numbers large collections) are not covered by slot locks, so a
+        // Prepare must not write them.
         let has_slots = prepare.changes.iter().all(|(row, _)| slot_of_row(row).is_some());
         if !(has_slots && written.are_in(shard.descriptor) && batch.was_granted(&written)) {
             return BROKEN;

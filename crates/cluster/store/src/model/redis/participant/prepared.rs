@@ -27,7 +27,7 @@ pub(crate) fn load(view: &dyn View, of: &Descriptor) -> Result<Option<Prepare>, 
         .transpose()
 }
 
-/// Looks up a batch's write in the session table, to see whether it is new or already has an outcome.
+/// Looks up a batch's write in the exactly-once session table, to see whether it is new or already has an outcome.
 pub(super) fn standing(
     view: &dyn View,
     of: &Descriptor,
@@ -79,7 +79,8 @@ pub(crate) fn take(
 }
 
 impl Redis {
-    /// Applies the prepared writes. If they include a flush, the store has already given the shard an empty space.
+    /// Applies the prepared writes. If they include a flush, the store has already given the shard an empty space (key
+    /// prefix).
     pub(crate) fn commit(
         &mut self,
         batch: &mut Applying<'_>,

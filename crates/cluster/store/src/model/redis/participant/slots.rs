@@ -40,7 +40,7 @@ impl Slots {
         }
     }
 
-    /// The slots that a Prepare writes. Recording a session's answer counts as a write to its slot (C10).
+    /// The slots that a Prepare writes. Recording an exactly-once session's answer counts as a write to its slot (C10).
     pub(super) fn written_by(prepare: &Prepare) -> Self {
         let rows = prepare.changes.iter().filter_map(|(row, _)| slot_of_row(row));
         Self {

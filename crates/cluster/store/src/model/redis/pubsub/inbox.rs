@@ -349,7 +349,8 @@ impl Inbox {
         }
     }
 
-    /// Tells the driver to disconnect the subscribers, which it does before it delivers any further message.
+    /// Tells the driver (the server or the simulator) to disconnect the subscribers, which it does before it delivers
+    /// any further message.
     pub(super) fn close(&mut self, io: &mut impl WorkerIo) {
         io.notify(Notice::MessagesLost);
         self.start_over(io);

@@ -67,7 +67,7 @@ impl Report {
         (!self.is_of_all_keys).then(|| self.writes.iter().map(entry).collect())
     }
 
-    /// The report as notices for this worker's driver. `None` stands for all keys.
+    /// The report as notices for this worker's driver (the server or the simulator). `None` stands for all keys.
     pub(super) fn notices(&self) -> Option<Vec<Notice>> {
         let notice = |write: &Write| Notice::KeysChanged {
             keys: write.keys.clone(),

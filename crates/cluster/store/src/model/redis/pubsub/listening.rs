@@ -291,8 +291,8 @@ impl Listening {
         }
     }
 
-    /// Tells the driver which keys an entry's scripts have read, for tracking (E8). All reads of an entry have the same
-    /// client.
+    /// Tells the driver (the server or the simulator) which keys an entry's scripts have read, for tracking (E8). All
+    /// reads of an entry have the same client.
     fn take_reads(&self, io: &mut impl WorkerIo, publications: &[Publication]) {
         let reads = publications.iter().filter_map(|publication| match publication {
             Publication::Read { client, key } => Some((*client, key)),

@@ -181,7 +181,7 @@ impl Receipts {
     }
 
     /// Ends a shard's waits, because the local replica has lost leadership and cannot log that a store is overdue.
-    /// Writes with a session are retried, and get their answers from the next leader.
+    /// Writes with an exactly-once session are retried, and get their answers from the next leader.
     pub(crate) fn give_up(&mut self, shard: ShardId) {
         let waits = self.waits.remove(&shard).into_iter().flatten();
         let unknown = |(waiter, _, _)| unanswered(waiter, UnknownReason::LeaderChanged);
