@@ -339,7 +339,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         file: "crates/cluster/store/src/requests/ordering_queues.rs",
         original: "`routed.room = AnswerLimit::Deferred;`",
         replacement: "routed.room = AnswerLimit::Deferred;
-            let ordering_queue = self.ordering_queues.get_mut(&ticket.ordering_queue).unwrap();
+            let ordering_queue = self.queues.get_mut(&ticket.ordering_queue).unwrap();
             if let Some(next) = ordering_queue.waiting.iter_mut().find(|next| next.order > routed.order) && ordering_queue.reads == 1 {
                 std::mem::swap(&mut next.order, &mut routed.order);
             }",
