@@ -1,4 +1,6 @@
 //! The settings of one member of a group.
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
 //! Errors, and what to do about them.
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use std::path::PathBuf;
 

@@ -134,6 +134,8 @@
 //!
 //! Not supported: authentication and encryption between members (anyone who reaches the port and knows the group's id
 //! is trusted), snapshots larger than memory, and several groups on one socket.
+//!
+//! Codes such as P2 name rules in `docs/internals/rules.md`.
 
 mod config;
 mod driver;

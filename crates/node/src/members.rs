@@ -5,6 +5,8 @@
 //! change     version u8 | addresses
 //! addresses  count u32 | id u64, length u32, host:port ...
 //! ```
+//!
+//! Codes such as M3 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

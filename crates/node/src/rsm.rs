@@ -3,6 +3,8 @@
 //! [`StateMachine`] is the application. [`Replica`] holds it on one member: it applies the commands that are delivered,
 //! finds out how those that were proposed on this member ended (O1), and makes a snapshot when one is due. It has no
 //! thread and no clock, so it also runs on virtual time. [`crate::Replicated`] runs it in a real process.
+//!
+//! Codes such as O1 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
 //! Types of the interface: positions, what the stream delivers, membership, status.
+//!
+//! Codes such as O1 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

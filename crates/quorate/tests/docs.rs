@@ -75,6 +75,21 @@ fn every_rule_that_code_cites_is_listed_and_every_listed_one_is_cited() {
     assert!(unused.is_empty(), "no code cites {unused:?}");
 }
 
+#[test]
+fn a_file_whose_comments_cite_a_rule_says_where_the_rules_are() {
+    let mut sources = files(&root().join("crates"), ".rs");
+    sources.retain(|path| path.iter().any(|part| part == "src") && !path.iter().any(|part| part == "table"));
+    sources.retain(|path| {
+        let text = read(path);
+        let mut comments = text.lines().filter(|line| line.trim_start().starts_with("//"));
+        comments.any(|line| !rules(line).is_empty()) && !text.contains("rules.md")
+    });
+    assert!(
+        sources.is_empty(),
+        "these should name docs/internals/rules.md: {sources:#?}"
+    );
+}
+
 // ---- scenarios ----
 
 /// `K-06`, from the name of a test such as `k_06_one_partition`, and the rest of the name, which may begin with another id.

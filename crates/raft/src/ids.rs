@@ -1,4 +1,6 @@
 //! Newtypes for member ids, terms and log indexes, so that one cannot be passed as another.
+//!
+//! Codes such as M3 name rules in `docs/internals/rules.md`.
 
 use core::fmt;
 

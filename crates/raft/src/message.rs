@@ -1,4 +1,6 @@
 //! The data that members exchange and store: log entries, messages, snapshots and configurations.
+//!
+//! Codes such as R1 name rules in `docs/internals/rules.md`.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

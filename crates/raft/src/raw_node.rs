@@ -1,4 +1,6 @@
 //! [`RawNode`], the interface through which an application drives one member of a Raft group.
+//!
+//! Codes such as L4 name rules in `docs/internals/rules.md`.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;

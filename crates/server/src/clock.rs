@@ -1,4 +1,6 @@
 //! The node's monotonic and wall clocks, and a periodic timer.
+//!
+//! Codes such as L1 name rules in `docs/internals/rules.md`.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

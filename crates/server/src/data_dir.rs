@@ -14,6 +14,8 @@
 //!
 //! `STORE.formatting` exists while the directory is being formatted. After a crash in that time there is no `STORE`,
 //! and the next start formats again: the store has acknowledged nothing yet.
+//!
+//! Codes such as P8 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};

@@ -2,6 +2,8 @@
 //!
 //! Each [`JobKind`] has its own thread pool, which all workers share. All but short jobs run at a lower priority than the
 //! reactors.
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use std::io;
 use std::sync::Arc;

@@ -38,6 +38,8 @@
 //! | `certificates`, `exposure` | reloads certificates when they change; warns of insecure settings |
 //! | `memory`, `allocator` | how much memory the node may use; returns free memory to the system |
 //! | `clock` | the monotonic and wall clocks |
+//!
+//! Codes such as P4 name rules in `docs/internals/rules.md`.
 
 pub mod agreement;
 pub mod config;

@@ -7,6 +7,8 @@
 //!
 //! The reactor and the thread share the log through one lock. Batches keep their order because the reactor writes
 //! inline only when the thread has nothing left to write.
+//!
+//! Codes such as P2 name rules in `docs/internals/rules.md`.
 
 mod queue;
 

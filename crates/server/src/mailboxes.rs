@@ -3,6 +3,8 @@
 //! One lock covers all mailboxes, so the messages that a worker sends together reach all receivers at the same moment.
 //! That gives causal order: no consequence of a message can overtake it on the way to a third worker (K4). The lock is
 //! held only to move the messages of one event-loop turn.
+//!
+//! Codes such as K4 name rules in `docs/internals/rules.md`.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

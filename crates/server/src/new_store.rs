@@ -1,5 +1,7 @@
 //! Turns an empty directory into a store: by bootstrapping a cluster with others, by joining one, or as a single-store
 //! cluster.
+//!
+//! Codes such as P4 name rules in `docs/internals/rules.md`.
 
 use std::io;
 use std::thread;

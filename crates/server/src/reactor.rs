@@ -7,6 +7,8 @@
 //!
 //! Apart from polling, the thread normally blocks only on the log write, which moves to another thread when syncs are
 //! slow. Each submodule adds the reactor's methods for one subject.
+//!
+//! Codes such as L1 name rules in `docs/internals/rules.md`.
 
 mod calls;
 mod client_lists;

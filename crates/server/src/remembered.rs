@@ -1,4 +1,6 @@
 //! The settings that a node remembers across restarts, in `DIR/SETTINGS` (ADR 15).
+//!
+//! Codes such as L2 name rules in `docs/internals/rules.md`.
 
 use std::io::ErrorKind;
 use std::path::Path;

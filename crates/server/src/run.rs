@@ -1,4 +1,6 @@
 //! Starts a node: opens or formats its directory, then runs its workers until the node is to stop.
+//!
+//! Codes such as P2 name rules in `docs/internals/rules.md`.
 
 use std::io;
 use std::net::SocketAddr;

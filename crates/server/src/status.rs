@@ -3,6 +3,8 @@
 //! Reactors count in plain integers, and the first one periodically publishes a [`NodeStatus`] through
 //! [`Shared::publish`]. The HTTP thread reads the newest one. So counting needs no atomics, and a scrape delays a
 //! reactor by at most a pointer swap under a mutex.
+//!
+//! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

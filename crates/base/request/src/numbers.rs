@@ -1,4 +1,6 @@
 //! The sequence numbers of the writes of one exactly-once session.
+//!
+//! Codes such as S3 name rules in `docs/internals/rules.md`.
 
 use std::collections::VecDeque;
 

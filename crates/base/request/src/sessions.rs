@@ -5,6 +5,8 @@
 //! keep that list short, each session gets only a few concurrent writes, and then the next session is used. The
 //! rotation is round-robin, since the session that was left longest ago is the most likely to have finished its writes.
 //! Sequential writes all use one session.
+//!
+//! Codes such as S1 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

@@ -25,6 +25,8 @@
 //! | what a heartbeat does | `overview`, `shard_map`, `liveness` |
 //! | which shards are reported to depend on a zone | `zones` |
 //! | how the state is stored | `rows` |
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 mod balance;
 mod history;

@@ -10,6 +10,8 @@
 //! entries up to `c`. Among those that do, the one with the most up-to-date log wins, as in an election (Raft, section
 //! 5.4.1). Comparing the logs of *all* survivors would be wrong: a replica that was partitioned in an earlier term may
 //! have entries that a later leader has replaced.
+//!
+//! Codes such as M4 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

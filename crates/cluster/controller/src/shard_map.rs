@@ -3,6 +3,8 @@
 //! The controller's leader builds this map in memory from heartbeats, starting empty. No two shards in it overlap.
 //! Heartbeats can arrive late, out of order, or from deposed leaders, so a report that is older than the known one is
 //! refused, comparing first the epoch and then the term. Slots whose shard has not been reported remain a gap.
+//!
+//! Codes such as M3 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
 //! The replicated state, and what each command does to it.
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

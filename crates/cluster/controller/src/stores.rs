@@ -2,6 +2,8 @@
 //!
 //! A store id belongs permanently to one *incarnation*, a random number chosen when the data directory is formatted. So
 //! a node with an empty disk cannot take the place of one that has voted (P7).
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_proto::{

@@ -11,6 +11,8 @@
 //!
 //! A window begins at the shard's time (T1), or at the end of the previous window if that is later. Within a window,
 //! the physical part follows the monotonic clock.
+//!
+//! Codes such as T1 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Answer, CommandError, ControlCommand, TIMESTAMP_COUNT_BITS, TIMESTAMPS_MAX};
 use quorate_raft::Term;

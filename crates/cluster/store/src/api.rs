@@ -1,4 +1,6 @@
 //! Requests of this node's clients, and their outcomes.
+//!
+//! Codes such as O1 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, ForwardBody, KeySpace, Op, Query, Region, Session, UnknownReason};

@@ -1,4 +1,6 @@
 //! Errors that stop a node.
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::CommandError;
 use quorate_raft::{Index, StartError, StepError, StorageError};

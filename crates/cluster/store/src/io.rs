@@ -1,4 +1,6 @@
 //! The inputs, effects and settings of a store.
+//!
+//! Codes such as L1 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_member::LogToken;

@@ -32,6 +32,8 @@
 //! | `model` | what requests and entries mean: the controller's commands, and Redis's |
 //! | `pending` | requests under way |
 //! | `records` | the store's own rows in the engine |
+//!
+//! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 mod api;
 mod control;

@@ -1,5 +1,7 @@
 //! Time as the store sees it. The store reads no clock itself; the driver (the server or the simulator) passes the time
 //! in with every call.
+//!
+//! The rules are listed in `docs/internals/rules.md`.
 
 use quorate_model_common::Space;
 use quorate_raft::Term;

@@ -9,6 +9,8 @@
 //!   edition. Without a lease, commands wait and are eventually refused (U1).
 //! - A change is acknowledged only when no lease on an older edition can remain (U2).
 //! - A store without any users lets every client in, so the stores that have users ignore its messages (U3).
+//!
+//! Codes such as U1 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,6 +3,8 @@
 //! Every request first passes [`Access::admission`], which checks that the node's users are current. It then needs a
 //! login from [`Access::log_in`], [`Access::log_in_by_certificate`] or [`Login::without_password`], and finally passes
 //! the permission check, [`authorize`].
+//!
+//! Codes such as U1 name rules in `docs/internals/rules.md`.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,5 +1,7 @@
 //! Typed answers and failures. A front end maps a [`Fault`] to its own status codes, and passes the text on without
 //! parsing it.
+//!
+//! Codes such as O1 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Answer, CommandError};
 use quorate_store::{ClientOutcome, Refusal, error_replies};

@@ -2,6 +2,8 @@
 //!
 //! Clients take an error in a response as "not applied", and a gRPC status as "unknown". So an unknown outcome is always a
 //! status (O1).
+//!
+//! Codes such as O1 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use prost::encoding::{message, string};

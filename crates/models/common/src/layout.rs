@@ -1,4 +1,6 @@
 //! The engine key layout that all models share. Every key begins with one byte for its kind, followed by a [`Space`].
+//!
+//! Codes such as P5 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_storage::engine::{EngineError, Pair};

@@ -3,6 +3,8 @@
 //! If a request crashed its node, it would be retried on the next node and crash that one too. So code that only reads
 //! a view, or writes to a transaction that can be discarded, runs inside [`contain`]. Applying a log entry does not,
 //! because a replica that skipped an entry would diverge from the others.
+//!
+//! Codes such as O4 name rules in `docs/internals/rules.md`.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -28,6 +28,8 @@
 //! A write whose answer may have been dropped is refused as forgotten, and never executed. If the session has a row,
 //! `lowest` shows this. If not, the opening time in the session's id is compared with `expired_through_ms` of the
 //! totals. A session that was opened later cannot have expired, so it is new to this shard, and needs no registration.
+//!
+//! Codes such as S2 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_proto::{

@@ -1,4 +1,6 @@
 //! The entry point for writes: applies one operation from the Raft log to a shard's state.
+//!
+//! Codes such as T2 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Answer, CommandError, Op, Run, UnsplittableSet};
 use quorate_random::Rng;

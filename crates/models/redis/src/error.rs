@@ -1,4 +1,6 @@
 //! How a command fails: with an error reply for the client ([`Failure`]), or without any reply ([`Stop`]).
+//!
+//! Codes such as T2 name rules in `docs/internals/rules.md`.
 
 use std::borrow::Cow;
 

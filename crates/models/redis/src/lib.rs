@@ -64,6 +64,8 @@
 //! (`'x'`) under the earliest of its own deadline and those of its fields. The index may also have stale
 //! entries: a plain SET reads nothing, so it leaves the entry of a deadline that it overwrites. A sweep
 //! therefore checks the key's own deadline before it removes anything.
+//!
+//! Codes such as T3 name rules in `docs/internals/rules.md`.
 
 mod apply;
 pub mod backup;

@@ -1,4 +1,6 @@
 //! The entry point for reads: answers a query from a view of a shard's state.
+//!
+//! Codes such as T2 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, CommandError, Query, Run, ScanIn};

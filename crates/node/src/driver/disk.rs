@@ -1,5 +1,7 @@
 //! The disk thread. It writes in order, syncs once for all waiting writes (group commit), and cleans up the log when
 //! idle. Because it is a separate thread, a slow disk does not delay heartbeats.
+//!
+//! Codes such as P2 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -6,6 +6,8 @@
 //! NODE    "QUORNODE" | version u32 | cluster u128 | node u64 | incarnation u128 | crc32c u32
 //! PEERS   "QUORPEER" | the same fields | count u32 | node u64, incarnation u128 ... | crc32c u32
 //! ```
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -11,6 +11,8 @@
 //! Order (P5): a snapshot becomes durable before the entries that it covers are removed from the log, and before the
 //! log is reset to a received snapshot. After a crash in between, the snapshot is ahead of the log, and the next start
 //! finishes the reset.
+//!
+//! Codes such as P8 name rules in `docs/internals/rules.md`.
 
 mod file;
 mod identity;

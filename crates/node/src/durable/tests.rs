@@ -1,4 +1,6 @@
 //! Crashes between any two steps (P6), on a disk that loses and tears what was not synced.
+//!
+//! Codes such as P6 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

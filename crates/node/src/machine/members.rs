@@ -1,5 +1,7 @@
 //! Membership changes and leadership transfers: validates and proposes them, applies committed changes, and answers the
 //! caller once the outcome is known.
+//!
+//! Codes such as M4 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, VecDeque};
 

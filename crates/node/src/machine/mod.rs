@@ -7,6 +7,8 @@
 //!
 //! [`Member`] enforces Raft's rules: what may be sent before a write is durable, and which reads a heartbeat round
 //! confirms. This module adds command indexes, members' addresses, and snapshots.
+//!
+//! Codes such as R3 name rules in `docs/internals/rules.md`.
 
 mod members;
 mod reads;

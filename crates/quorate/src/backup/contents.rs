@@ -1,5 +1,7 @@
 //! Validates and summarizes the records of a backup. Both writing and reading pass every record through here, to check
 //! that each slot is covered once (B1), each key is within its shard, and each collection is complete.
+//!
+//! Codes such as B1 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Content, Field, Moment, Record};
 use quorate_request::SLOTS;

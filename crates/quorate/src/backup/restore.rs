@@ -1,4 +1,6 @@
 //! Restores a backup: each page becomes one entry in the log of its shard, under a session, so that it is written once.
+//!
+//! Codes such as B2 name rules in `docs/internals/rules.md`.
 
 use std::fs::File;
 use std::io::BufReader;

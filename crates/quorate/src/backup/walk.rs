@@ -3,6 +3,8 @@
 //! No map of the shards is needed, because each view reports its span. If a node fails, its views are lost, and all
 //! views that were opened together with them are read again. A database with a dedicated shard counts as part of the
 //! first shard.
+//!
+//! Codes such as B1 name rules in `docs/internals/rules.md`.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

@@ -111,6 +111,8 @@
 //!
 //! [`Log`] is what the core reads. [`Reads`] keeps the rules of linearizable reads. [`Chunks`] tracks which chunks of a
 //! snapshot a follower has; the host reads, sends and installs the data. [`LogQueue`] lets small log writes pass a large one.
+//!
+//! Codes such as P5 name rules in `docs/internals/rules.md`.
 
 mod chunks;
 mod log;

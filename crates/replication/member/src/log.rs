@@ -2,6 +2,8 @@
 //!
 //! It holds all entries that the host has not compacted, so the core never waits for the disk. The log on disk may lag
 //! behind: it lacks entries that are still being written, and has some that were compacted here.
+//!
+//! Codes such as P5 name rules in `docs/internals/rules.md`.
 
 use std::collections::VecDeque;
 

@@ -4,6 +4,8 @@
 //! that came meanwhile, so that one large value does not hold up the commits of all other shards. A batch must wait,
 //! however, if an earlier one that still waits has a shard in common with it, because the operations of each shard are
 //! written in order.
+//!
+//! Codes such as P2 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeSet, VecDeque};
 

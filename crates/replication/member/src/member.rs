@@ -1,5 +1,7 @@
 //! [`Member`] wraps the Raft core. It turns the core's output into log writes, and withholds each response until the
 //! write that it acknowledges is durable.
+//!
+//! Codes such as R1 name rules in `docs/internals/rules.md`.
 
 use std::collections::VecDeque;
 use std::ops::Deref;

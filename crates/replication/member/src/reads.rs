@@ -6,6 +6,8 @@
 //! - R1: only a round that began after a read came can confirm it.
 //! - R2: a read is answered once the index that the round returned is applied.
 //! - R3: a response to a round of another term or another process confirms nothing.
+//!
+//! Codes such as R1 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

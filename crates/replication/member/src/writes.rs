@@ -1,5 +1,7 @@
 //! Group commit: collects the log writes of one event-loop iteration (a "turn"). All members of a host share one write
 //! and one sync; large appends get separate writes.
+//!
+//! Codes such as P4 name rules in `docs/internals/rules.md`.
 
 use quorate_raft::{HardState, Index, ReplicaId, Term};
 use quorate_storage::ShardId;

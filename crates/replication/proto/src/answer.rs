@@ -1,5 +1,7 @@
 //! The results of writes and reads, as a shard's leader returns them to the client's node. Session tables also store
 //! them, so that a retried write gets the same result.
+//!
+//! Codes such as R4 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_raft::{Index, Term};

@@ -1,5 +1,7 @@
 //! Coalesced heartbeats. Idle shards hibernate and send no Raft heartbeats; one message per worker and peer stands in
 //! for all of them (rules Z).
+//!
+//! Codes such as Z2 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,8 @@
 //!
 //! The proposing leader encodes it once. The same bytes go to the log and to the followers, and are decoded when the
 //! entry is applied.
+//!
+//! Codes such as T1 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 

@@ -1,5 +1,7 @@
 //! Commands and queries of the controller, the counterpart of TiKV's Placement Driver. It is the state machine of shard
 //! 0, so its commands are entries in that shard's Raft log. Stores send them on their own behalf, or for an operator.
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
 

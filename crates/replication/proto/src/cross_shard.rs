@@ -3,6 +3,8 @@
 //! The coordinator is the leader of a special shard. It groups waiting transactions into a *batch*, and runs the batch
 //! with two-phase locking and two-phase commit. Its own Raft log records the commit decisions. `locks.rs` has the
 //! messages between it and the participating shards.
+//!
+//! Codes such as S5 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 

@@ -4,6 +4,8 @@
 //!
 //! A heartbeat may be stale, and its sender may have been deposed without knowing it. So heartbeats only guide
 //! schedulers and operators; no decision that affects safety relies on them.
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

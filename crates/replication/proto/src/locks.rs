@@ -12,6 +12,8 @@
 //! shard, and then a [`ValidateRead`].
 //!
 //! Rows are named by their engine keys without the shard's prefix, as in [`Ran`](crate::Ran).
+//!
+//! Codes such as C3 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_raft::{Index, Term};

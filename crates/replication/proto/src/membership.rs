@@ -1,4 +1,6 @@
 //! The members and epoch of a shard, and requests to change them.
+//!
+//! Codes such as M1 name rules in `docs/internals/rules.md`.
 
 use quorate_raft::{ReplicaId, Term};
 use quorate_request::{Address, Span};

@@ -1,4 +1,6 @@
 //! Messages between the members of a `quorate-node` group, the embeddable replicated log. The store does not use them.
+//!
+//! Codes such as M4 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_raft::{Message, SnapshotMeta, Term};

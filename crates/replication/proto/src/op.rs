@@ -3,6 +3,8 @@
 //! Most are client writes, which the client's node sends to the shard's leader, and the leader proposes. Others are the
 //! leader's own background work, such as expiry and garbage collection, or steps of a cross-shard transaction. Applying
 //! an operation is deterministic, and yields an [`Answer`](crate::Answer).
+//!
+//! Codes such as T3 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_raft::ReplicaId;

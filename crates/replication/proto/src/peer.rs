@@ -1,5 +1,7 @@
 //! Messages between stores: Raft traffic, forwarded client requests, snapshot transfers, and cluster management. Any
 //! message may be lost when a connection breaks.
+//!
+//! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_raft::{Index, Message, ReplicaId, SnapshotMeta};

@@ -3,6 +3,8 @@
 //! A worker whose clients subscribe or track keys periodically sends a [`Probe`] to all workers of the cluster. Each
 //! replies with an [`Echo`] that says how far its replicas have applied and published. If the worker has missed
 //! something, it disconnects its subscribers or invalidates its clients' caches.
+//!
+//! The rules are listed in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_raft::{Index, Term};

@@ -4,6 +4,8 @@
 //! stores, which deliver them to their subscribers. The leader withholds the write's answer until every store with a
 //! matching subscriber has sent a [`Receipt`], so subscribers see messages in the order in which the writes took
 //! effect.
+//!
+//! Codes such as E8 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_raft::{Index, Term};

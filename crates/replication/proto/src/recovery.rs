@@ -3,6 +3,8 @@
 //! Replicas that hear no leader report their logs to the controller as [`Survivor`]s. When an operator declares stores
 //! lost, the controller picks one survivor per shard and logs a [`Recovery`]. That replica then continues as the
 //! shard's only voter. Acknowledged writes may be lost.
+//!
+//! Codes such as M4 name rules in `docs/internals/rules.md`.
 
 use quorate_raft::{Index, ReplicaId, Term};
 use quorate_request::Span;

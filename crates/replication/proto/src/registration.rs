@@ -1,4 +1,6 @@
 //! How stores register with the controller, and what it answers.
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

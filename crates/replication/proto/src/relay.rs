@@ -1,5 +1,7 @@
 //! Messages of circuits, which relay the traffic of two stores through a third one while they cannot reach each other
 //! (ADR 29).
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_storage::{Incarnation, StoreId};

@@ -3,6 +3,8 @@
 //! A write carries a session id and a sequence number. Each shard stores the answers of recent writes in a replicated
 //! session table, so a retried write gets its first answer instead of running again. This module has the write's
 //! identity and the table's rows.
+//!
+//! Codes such as S1 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 

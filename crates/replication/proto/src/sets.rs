@@ -1,5 +1,7 @@
 //! SET batches: short, unconditional SETs that share one log entry, for the fast path. They are read in place, because
 //! creating a `Bytes` for each key and value would cost more than storing them.
+//!
+//! Codes such as T1 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 

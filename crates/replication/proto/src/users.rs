@@ -3,6 +3,8 @@
 //! The controller stores the users, and every store keeps a durable copy. Stores regularly compare editions with each
 //! other. A store sends its users to any that has older ones, and runs commands only under a lease that such
 //! comparisons renew.
+//!
+//! Codes such as U1 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,7 @@
 //! The ids of shards, stores and clusters. A store's identity is written into its files (P8) and sent in every
 //! handshake (P7), so that foreign files and peers are rejected.
+//!
+//! Codes such as P8 name rules in `docs/internals/rules.md`.
 
 use std::fmt;
 

@@ -1,4 +1,6 @@
 //! Admission of peers: checks the protocol version, cluster, store id and incarnation in a handshake (P7).
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
 //! The transport's public types: configuration, message codec, events and counters.
+//!
+//! Codes such as R1 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -16,6 +16,8 @@
 //! within a connection, and no higher protocol has to know about relays.
 //!
 //! [`Circuits`] uses no socket and no clock, so the simulator runs it too.
+//!
+//! Codes such as N3 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

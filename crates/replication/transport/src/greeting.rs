@@ -2,6 +2,8 @@
 //!
 //! Their prefix and the fields of version 1 never change. Later versions may append fields, which older readers ignore.
 //! So even two builds without a common protocol version can tell each other why they cannot connect.
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use bytes::{Buf, BufMut, TryGetError};
 use quorate_storage::{ClusterId, Identity, Incarnation, StoreId};

@@ -3,6 +3,8 @@
 //!
 //! The inquiry is a handshake with incarnation zero. The peer answers as to any hello, but does not remember the
 //! sender, and the connection ends with the answer.
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};

@@ -23,6 +23,8 @@
 //!
 //! With [`Peers::set_tls`], connections use mutual TLS. Without it, any peer that reaches the port and knows the
 //! cluster's id is trusted.
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 mod admission;
 mod api;

@@ -1,4 +1,6 @@
 //! Tests of typed calls. The test plays the part of the reactor, so nothing depends on timing.
+//!
+//! Codes such as U1 name rules in `docs/internals/rules.md`.
 
 use std::pin::pin;
 use std::task::Context;

@@ -1,6 +1,8 @@
 //! The worker's side of typed calls: authenticates the caller, authorizes each request, and sends back the outcomes.
 //!
 //! [`Calls`] does not touch the store. It returns [`Step`]s, which the reactor carries out.
+//!
+//! Codes such as L1 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

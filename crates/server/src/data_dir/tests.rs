@@ -1,4 +1,6 @@
 //! Tests of the data directory: identity, locking, interrupted formatting and format versions.
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use tempfile::TempDir;
 

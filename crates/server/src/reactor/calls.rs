@@ -1,4 +1,6 @@
 //! Carries out the steps of typed calls (HTTP and gRPC requests) that need the store or the users.
+//!
+//! Codes such as U1 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{ClientsQuery, Feature};
 use quorate_store::Input;

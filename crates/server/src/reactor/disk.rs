@@ -1,5 +1,7 @@
 //! The reactor's interface to the disks: starts log writes and engine flushes, reports their completion to the store,
 //! and monitors free space.
+//!
+//! Codes such as H1 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::Feature;
 use quorate_store::{Effects, Input, LogToken, Store, StoreError, Times};

@@ -2,6 +2,8 @@
 //!
 //! Redis has no way to tell a subscriber that it has missed a message, so a subscriber that may have missed one is
 //! disconnected.
+//!
+//! Codes such as E11 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,7 @@
 //! The reactor's side of the peer connections: hands incoming messages to the store, sends outgoing ones, and tracks
 //! the peers' addresses.
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,6 @@
 //! The reactor's poll for socket events, and its timers.
+//!
+//! Codes such as L1 name rules in `docs/internals/rules.md`.
 
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};

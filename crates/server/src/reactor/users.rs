@@ -1,5 +1,7 @@
 //! Keeps the sessions' logins and permissions in step with the cluster's users, and dispatches the sessions' pending
 //! actions.
+//!
+//! Codes such as U1 name rules in `docs/internals/rules.md`.
 
 use std::sync::Arc;
 

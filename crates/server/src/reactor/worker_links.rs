@@ -1,4 +1,6 @@
 //! Handles events of the worker links: each worker's own connections to the other nodes (K3).
+//!
+//! Codes such as K3 name rules in `docs/internals/rules.md`.
 
 use quorate_store::Input;
 use quorate_transport::WorkerLinkEvent;

@@ -1,4 +1,6 @@
 //! Runs the node's workers on their threads, and passes messages and tasks between them.
+//!
+//! Codes such as P2 name rules in `docs/internals/rules.md`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -18,6 +18,8 @@
 //! of the controller need not know its predecessor's operators.
 //!
 //! [`Operators`] tracks them between runs: their age, their outcome, and the backoff after a failure.
+//!
+//! Codes such as M1 name rules in `docs/internals/rules.md`.
 
 mod balance_leaders;
 mod balance_shards;

@@ -10,6 +10,8 @@
 //!
 //! After a failure or a timeout, the shard is left alone with exponential backoff, and later operators prefer other
 //! targets than the one that failed.
+//!
+//! Codes such as M2 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -4,6 +4,8 @@
 //! it is answered, and the session deduplicates the retries. It can still run twice if shard 0 has forgotten the
 //! session (S3) or this process restarts, so every command must tolerate that. Ids that are allocated twice, for
 //! example, are merely wasted.
+//!
+//! Codes such as S6 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

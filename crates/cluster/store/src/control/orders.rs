@@ -1,6 +1,8 @@
 //! Orders from the controller's schedulers: move a replica, or transfer a leadership. The controller's leader sends
 //! them in its answers to heartbeats. The shard's leader carries them out in the same way as an administrator's
 //! requests (rules M).
+//!
+//! The rules are listed in `docs/internals/rules.md`.
 
 use quorate_proto::{ControlCommand, Manage, Order};
 use quorate_storage::StoreId;

@@ -18,6 +18,8 @@
 //! | data is dropped | a batch after which nothing refers to it, [`Next::Drop`] |
 //! | the cluster switches its version | a record of that in the engine, [`Next::UseVersion`] |
 //! | the users change | their copy in the engine, [`Next::TellOfUsers`] |
+//!
+//! Codes such as P4 name rules in `docs/internals/rules.md`.
 
 use std::collections::VecDeque;
 

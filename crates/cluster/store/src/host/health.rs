@@ -10,6 +10,8 @@
 //! itself as slow too, since that has the same effect.
 //!
 //! Both states end when their cause does. H3, a failed write, ends the process.
+//!
+//! Codes such as H1 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,5 +1,7 @@
 //! Detects a full disk, a slow log and a stalled engine, and reports this store's health to its peers (rules H).
 //! `health` defines the states.
+//!
+//! The rules are listed in `docs/internals/rules.md`.
 
 use quorate_proto::PeerMessage;
 use quorate_storage::StoreId;

@@ -12,6 +12,8 @@
 //! | `spaces` | unused key prefixes, and garbage collection of abandoned ones |
 //! | `health`, `health_checks` | full and slow disks (rules H) |
 //! | `messaging` | how a model reaches other stores |
+//!
+//! Codes such as E9 name rules in `docs/internals/rules.md`.
 
 pub(crate) mod durability;
 pub(crate) mod health;

@@ -1,4 +1,6 @@
 //! Reports the panics that have failed a request instead of the node (O4).
+//!
+//! Codes such as O4 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::panics::is_panic;
 use quorate_proto::{Answer, CommandError, Outcome};

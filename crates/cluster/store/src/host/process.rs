@@ -1,4 +1,6 @@
 //! The identity of the running store process, and its tick counter.
+//!
+//! Codes such as R1 name rules in `docs/internals/rules.md`.
 
 use quorate_storage::Identity;
 

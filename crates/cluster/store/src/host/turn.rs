@@ -1,5 +1,7 @@
 //! The work that is collected during one event-loop iteration (a "turn") and done at its end: replicas to process, and
 //! log records to write.
+//!
+//! Codes such as R1 name rules in `docs/internals/rules.md`.
 
 use quorate_member::{LogToken, Rounds};
 use quorate_storage::log::LogOp;

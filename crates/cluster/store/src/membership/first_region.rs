@@ -3,6 +3,8 @@
 //! Each member store writes the same empty state, as for the child of a split (P4). A store that misses the instruction
 //! gets its replica from the leader, by snapshot. The instruction may be repeated at any later time, so it must be
 //! idempotent.
+//!
+//! Codes such as P4 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Feature, FirstRegion, SessionTotals};
 

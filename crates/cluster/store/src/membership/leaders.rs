@@ -1,5 +1,7 @@
 //! Leadership policy on top of Raft: campaigning early when the leader is known to be gone, transferring leaderships
 //! away from a store that is stopping or unhealthy, and balancing leaders when the controller does not.
+//!
+//! Codes such as L2 name rules in `docs/internals/rules.md`.
 
 use quorate_raft::{ProgressState, ReplicaId, Role};
 use quorate_storage::{ShardId, StoreId};

@@ -7,6 +7,8 @@
 //!
 //! **Removal** (M4) begins with one engine batch that writes a tombstone and deletes the replica's metadata. Once that
 //! is durable, the data is deleted in slices, and then the log. If a crash interrupts this, the next start finishes it.
+//!
+//! Codes such as P4 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

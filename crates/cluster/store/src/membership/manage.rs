@@ -15,6 +15,8 @@
 //! If a new voter stays unreachable, the wanted voters are reset to the previous ones, and the same steps roll the
 //! change back (M2). `next_step` in `replica/steps.rs` chooses each step; this module supplies liveness, timeouts and
 //! proposals.
+//!
+//! Codes such as M1 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Answer, CommandError, Manage, Membership, Outcome, Unsplittable, encode_membership};
 use quorate_raft::{ConfChange, ConfChangeKind, ProgressState, ReplicaId, StepError, Storage as _};

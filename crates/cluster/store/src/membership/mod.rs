@@ -8,6 +8,8 @@
 //! | `split_checker` | decides whether and where to split, and proposes the split |
 //! | `split` | applies a split |
 //! | `first_region` | creates the first shard of an on-demand key space |
+//!
+//! Codes such as P4 name rules in `docs/internals/rules.md`.
 
 pub(crate) mod first_region;
 pub(crate) mod leaders;

@@ -21,6 +21,8 @@
 //!
 //! A split at the address of an [`Unsplittable`] key space is a special case: it gives that key space a dedicated
 //! shard, provided that it is empty. The parent's span is unchanged, and the child gets a copy of the session table.
+//!
+//! Codes such as L3 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::Space;
 use quorate_proto::ordered::KEY_BYTES_MAX;

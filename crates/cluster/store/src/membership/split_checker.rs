@@ -6,6 +6,8 @@
 //! 4. The leader proposes the split, which `split` applies.
 //!
 //! A manual split takes the same path. It skips the size limit, and also the measurement if it names a border.
+//!
+//! Codes such as C1 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Answer, CommandError, ControlCommand, Op, Outcome, Split, SplitIds};
 use quorate_raft::ReplicaId;

@@ -2,6 +2,8 @@
 //!
 //! A view is opened like any other read, so it is linearizable. After that it needs no replica: it stays readable if
 //! the shard splits, changes its leader or leaves this store.
+//!
+//! Codes such as B1 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

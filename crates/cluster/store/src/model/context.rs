@@ -1,4 +1,6 @@
 //! The state that the store passes to a data model when it serves a request, applies entries or ticks.
+//!
+//! Codes such as T1 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_member::Member;

@@ -4,6 +4,8 @@
 //! of shard goes through: a write is admitted, proposed and applied; a read is served; a leader looks for background work.
 //! Only Redis's commands ever make a request wait at the leader. That is the work of a separate component, the
 //! [`Sequencer`], which a model may or may not have.
+//!
+//! Codes such as Z1 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_model_common::Budgeted;

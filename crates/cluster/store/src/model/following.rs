@@ -1,4 +1,6 @@
 //! Follower reads: which reads need nothing but the applied rows, and how a follower serves them (R6).
+//!
+//! Codes such as R6 name rules in `docs/internals/rules.md`.
 
 use quorate_model_redis::{self as kv, KeyCounts, Read, ReadTime};
 use quorate_proto::{Answer, ForwardBody, Query, RunIn};

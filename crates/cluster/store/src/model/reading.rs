@@ -1,4 +1,6 @@
 //! A read packaged with its snapshot, so that it can run on the reactor or in a background job (J1).
+//!
+//! Codes such as J1 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_model_common::{Budgeted, Spaces, panics};

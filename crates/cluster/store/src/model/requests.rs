@@ -1,5 +1,7 @@
 //! Properties of a request that the store needs for routing, exactly-once sessions and admission. They follow from the
 //! request alone, so no replica is needed.
+//!
+//! Codes such as C10 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_model_redis as kv;

@@ -1,5 +1,7 @@
 //! The work that the store hands to the driver (the server or the simulator), to run on a thread with a Lua
 //! interpreter: a shard's scripts, or a pass over a cross-shard batch.
+//!
+//! Codes such as X3 name rules in `docs/internals/rules.md`.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

@@ -3,6 +3,8 @@
 //! A machine keeps its state both in memory and as rows. The rows are stored in the shard's part of the engine, under
 //! their own kind (see `kv`). So they are written atomically with the applied index and included in snapshots and
 //! digests, without the machine knowing of any of these.
+//!
+//! Codes such as T1 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_model_common::{Space, Txn};

@@ -3,6 +3,8 @@
 //!
 //! A job owns all that it needs, usually a snapshot of the engine. Jobs finish in any order, and are lost in a crash.
 //! The result becomes visible only when the driver passes it back to the store, which keeps the store deterministic.
+//!
+//! The rules are listed in `docs/internals/rules.md`.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,5 +1,7 @@
 //! A local client's request while it is routed to a leader and retried. The numbered rules are those of
 //! `requests/ordering_queues.rs`.
+//!
+//! Codes such as S6 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{ForwardBody, UnknownReason};
 use quorate_storage::ShardId;

@@ -1,5 +1,7 @@
 //! The store's internal reads, such as the search for expired exactly-once sessions. They run on the reactor thread if
 //! they are quick, and otherwise in a background job (J4).
+//!
+//! Codes such as J4 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::Budgeted;
 use quorate_storage::engine::EngineError;

@@ -1,4 +1,6 @@
 //! Reads and writes that a replica has taken, and the receivers of their outcomes.
+//!
+//! Codes such as T2 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_proto::{Op, Query, SessionWrite, SetsWriter};

@@ -17,6 +17,8 @@
 //!
 //! Two kinds of waits have an ordinary end that comes sooner. A blocking command gets Redis's nil when its own timeout
 //! passes, and a follower hands its reads to the leader after a few ticks.
+//!
+//! Codes such as O3 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Outcome, UnknownReason};
 use quorate_storage::{ShardId, StoreId};

@@ -3,6 +3,8 @@
 //! Each replica has two records. Its [`Descriptor`] changes rarely: on a membership change, a split, a snapshot or a
 //! flush. Its [`Applied`] position is written with every batch of applied entries. The store has a marker that the
 //! engine is formatted, and the incarnation of each peer.
+//!
+//! Codes such as P4 name rules in `docs/internals/rules.md`.
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_model_common::{Space, Spaces};

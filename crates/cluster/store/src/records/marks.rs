@@ -1,5 +1,7 @@
 //! The engine record that marks a replica as being rebuilt after damage (P3). It keeps the replica from voting even
 //! across restarts; see `repair/rebuild.rs`.
+//!
+//! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_raft::{HardState, Index, Term};

@@ -8,6 +8,8 @@
 //! | `forced` | that a shard was forced to continue without its majority |
 //! | `versions` | the cluster version |
 //! | `atomic` | whether multi-slot writes are atomic |
+//!
+//! Codes such as M4 name rules in `docs/internals/rules.md`.
 
 pub(crate) mod atomic;
 pub(crate) mod descriptor;

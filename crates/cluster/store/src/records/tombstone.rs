@@ -3,6 +3,8 @@
 //!
 //! Replica ids only increase within a shard (M3), so one tombstone covers all replicas of the shard that a store ever
 //! had.
+//!
+//! Codes such as M4 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,8 @@
 //! Reads what the log and the engine of a stopped store hold of each shard.
 //!
 //! For operators and bug reports (`quorate debug`). Nothing is modified, and inconsistencies are reported as found.
+//!
+//! Codes such as P4 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
 

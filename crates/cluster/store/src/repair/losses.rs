@@ -5,6 +5,8 @@
 //! - A replica is written to the engine before it gets log records (P4). So a replica that only the log knows, an
 //!   *orphan*, was lost with the engine.
 //! - A replica that has applied entries must have log records. So if only the engine knows it, its log was lost.
+//!
+//! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::RECOVERY_STRIDE;
 use quorate_raft::{Index, ReplicaId, Term};

@@ -12,6 +12,8 @@
 //! | `recovery` | forced recovery, ordered through the controller |
 //! | [`recovery_offline`] | forced recovery on the files of a stopped store |
 //! | [`inspect`] | reads the log and the engine of a stopped store |
+//!
+//! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 pub mod inspect;
 pub(crate) mod losses;

@@ -16,6 +16,8 @@
 //! "Every other voter" refers to the newest membership that any peer reports, since the replica may have missed or lost
 //! membership changes. A replica that only the log knows (an orphan) is first recreated without state, and then starts
 //! at step 1.
+//!
+//! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

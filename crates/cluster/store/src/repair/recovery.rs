@@ -14,6 +14,8 @@
 //!
 //! The lost replicas are no longer members. If one comes back, it is treated like any removed replica (M4), and erases
 //! itself. Its own reports about the members carry an older epoch, and are ignored.
+//!
+//! Codes such as P4 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::{Txn, sessions};
 use quorate_proto::{Epoch, Recovery, SessionTotals, Survivor, UnsplittableSet};

@@ -4,6 +4,8 @@
 //! advances its applied index, adds the rows to the engine's next write batch, and decides the outcome of the writes
 //! that clients wait for. The applied index is written in the same atomic batch as the data, so no entry is applied
 //! twice after a crash. Membership changes are applied here directly.
+//!
+//! Codes such as P4 name rules in `docs/internals/rules.md`.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;

@@ -4,6 +4,8 @@
 //! The job executes them on a snapshot of the engine and a copy of the shard's state. It does its own blocking reads,
 //! so it makes progress whatever the caches evict. Prefetch jobs only speed it up: they dry-run the later commands, so
 //! that those rows are read in parallel.
+//!
+//! Codes such as A3 name rules in `docs/internals/rules.md`.
 
 use std::borrow::Cow;
 use std::sync::Arc;

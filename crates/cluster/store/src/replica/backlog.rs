@@ -1,4 +1,6 @@
 //! The committed entries that a replica has not applied yet, and the background job that is applying them, if any.
+//!
+//! Codes such as A2 name rules in `docs/internals/rules.md`.
 
 use std::collections::VecDeque;
 

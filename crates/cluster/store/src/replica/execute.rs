@@ -6,6 +6,8 @@
 //!
 //! The result depends only on the shard's state and the entries, so it is the same on every replica. The exception is
 //! `Space`s, the key prefixes under which this store keeps a shard's data, which never leave the store.
+//!
+//! Codes such as A1 name rules in `docs/internals/rules.md`.
 
 use std::borrow::Cow;
 

@@ -1,5 +1,7 @@
 //! Rows that a job reads ahead for an entry that only the reactor can apply. They are handed over directly, because the
 //! engine's caches might evict them first (J5).
+//!
+//! Codes such as J5 name rules in `docs/internals/rules.md`.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,5 +1,7 @@
 //! Decides whether a replica is idle, and counts for how long (Z1). `store::hibernation` uses this to stop the ticks of
 //! idle shards.
+//!
+//! Codes such as Z1 name rules in `docs/internals/rules.md`.
 
 use quorate_raft::{Index, ProgressState, ProgressView, Term};
 

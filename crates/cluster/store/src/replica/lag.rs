@@ -2,6 +2,8 @@
 //!
 //! Both are measured in rounds, as for a new server in section 4.2.1 of the Raft thesis. A round ends when the replica has
 //! what was committed as the round began. So the measure is a time, which does not depend on the rate or size of writes.
+//!
+//! Codes such as Z1 name rules in `docs/internals/rules.md`.
 
 use quorate_member::Member;
 use quorate_raft::{Index, MessageBody, ProgressState, ProgressView, ReplicaId, Term};

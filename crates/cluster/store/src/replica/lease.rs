@@ -10,6 +10,8 @@
 //! the lease. Only clock rates matter; clocks of different nodes are never compared.
 //!
 //! The Raft core's own lease is not used: it counts ticks, and does not know when a heartbeat was sent.
+//!
+//! Codes such as L2 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

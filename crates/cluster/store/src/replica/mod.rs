@@ -30,6 +30,8 @@
 //! | `reconfiguration` | the state of splits and membership changes in progress |
 //! | `consensus` | sets up the consensus core |
 //! | `size`, `load`, `members` | what is reported about the shard |
+//!
+//! Codes such as L1 name rules in `docs/internals/rules.md`.
 
 pub(crate) mod apply;
 pub(crate) mod apply_job;

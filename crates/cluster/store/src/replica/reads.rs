@@ -9,6 +9,8 @@
 //! 2. The model's sequencer may make the read wait for locks, or for earlier requests of its connection.
 //! 3. The policy confirms the leadership.
 //! 4. `store::read_queue` reads the rows: on the reactor, or in a job if they are many or not in memory.
+//!
+//! Codes such as R5 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Query, ReadIndex};
 use quorate_raft::Index;

@@ -1,5 +1,7 @@
 //! A replica's in-memory state for splits and membership changes in progress. The logic that drives them is in
 //! `membership`.
+//!
+//! Codes such as L3 name rules in `docs/internals/rules.md`.
 
 use quorate_raft::{Index, Term};
 use quorate_request::Address;

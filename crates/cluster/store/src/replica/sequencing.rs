@@ -1,6 +1,8 @@
 //! Connects a replica to its model's [`Sequencer`], which holds back requests that must wait before they enter the log:
 //! for a script, a locked slot or a blocking pop. This file passes requests to the sequencer, and answers those that
 //! end there.
+//!
+//! Codes such as C5 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Op, Outcome, Query, SessionWrite};
 use quorate_storage::engine::EngineError;

@@ -2,6 +2,8 @@
 //!
 //! Sessions make retried writes run at most once, and are part of the replicated state. So the leader picks the ones to
 //! remove, by age or because the table is too large, and proposes their removal through the log in bounded batches.
+//!
+//! Codes such as S3 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::sessions;
 use quorate_proto::Op;

@@ -1,4 +1,6 @@
 //! The stages of a replica: whether it takes part in consensus, and what it waits for if not.
+//!
+//! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

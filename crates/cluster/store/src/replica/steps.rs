@@ -12,6 +12,8 @@
 //!
 //! No replica that could serve is removed before the new voters serve. So up to step 5 the change can be rolled back:
 //! the former voters (`before`) become the wanted ones, and the same steps lead back to them (M2).
+//!
+//! Codes such as M1 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{CommandError, Manage, Membership};
 use quorate_raft::{

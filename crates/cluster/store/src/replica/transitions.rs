@@ -1,5 +1,7 @@
 //! A replica's lifecycle transitions: creation, snapshot installation, rebuilding, forced recovery and splits. Other
 //! modules decide when one is due; the methods here change the replica.
+//!
+//! Codes such as P4 name rules in `docs/internals/rules.md`.
 
 use quorate_member::entry_bytes;
 use quorate_proto::SessionTotals;

@@ -3,6 +3,8 @@
 //! Writes are stamped with the shard's time and encoded as they arrive, and proposed together at the end of the
 //! event-loop iteration. Each then waits under its index and term, until `apply` decides its outcome or its deadline
 //! passes.
+//!
+//! Codes such as T1 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::sessions::{self, Standing};
 use quorate_proto::{Command, Feature, Op, Outcome, SessionWrite, UnknownReason};

@@ -3,6 +3,8 @@
 //! Reads can always be retried, and so can writes that were certainly not proposed. A write under a session can be
 //! retried whatever happened to the attempt, because the shard applies it at most once (O2). But once the outcome of
 //! any attempt is unknown, the client must not be told that the write was not applied. `Routed::unsure` remembers that.
+//!
+//! Codes such as O2 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Answer, Command, ForwardBody, Outcome, SessionRefusal, UnknownReason};
 use quorate_storage::StoreId;

@@ -3,6 +3,8 @@
 //! An ordering queue treats the follower as a separate store (R7). So a read goes there only after the earlier writes
 //! of its queue have completed, and its read index covers them. The follower answers in order, and the rules of
 //! `ordering_queues` do the rest.
+//!
+//! Codes such as R7 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::Feature;
 use quorate_storage::StoreId;

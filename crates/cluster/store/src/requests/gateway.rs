@@ -6,6 +6,8 @@
 //!
 //! A request for a shard led by another worker of this store is forwarded too, but needs no session, because messages
 //! between workers are never lost.
+//!
+//! Codes such as S6 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

@@ -10,6 +10,8 @@
 //! | `deferring` | backpressure for reads with large answers |
 //! | `follower_choice`, `followers` | follower reads, with fallback to the leader |
 //! | `own_sessions` | the sessions that make forwarded writes safe to retry (S6) |
+//!
+//! Codes such as S6 name rules in `docs/internals/rules.md`.
 
 mod attempts;
 mod deferring;

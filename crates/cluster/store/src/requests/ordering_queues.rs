@@ -22,6 +22,8 @@
 //! write under one of this node's sessions is turned into a **question**: the shard says whether the write was applied,
 //! and if not, guarantees that it never will be. Questions are sent first, in reverse order, so that the applied writes
 //! form a prefix. When all are answered, the remaining writes are sent again.
+//!
+//! Codes such as O1 name rules in `docs/internals/rules.md`.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, VecDeque};

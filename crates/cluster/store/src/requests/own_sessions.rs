@@ -1,5 +1,7 @@
 //! The exactly-once sessions that a node opens on behalf of clients that have none (S6). They deduplicate forwarded
 //! writes, which makes them safe to retry (O2). Each shard has a pool of sessions, which are replaced periodically.
+//!
+//! Codes such as S6 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
 use std::hash::Hasher;

@@ -1,6 +1,8 @@
 //! The list of replicas that are awake, that is, not hibernating. The work of each tick and each event-loop iteration
 //! visits only these, so idle shards cost almost nothing. Work that must eventually reach hibernating replicas too
 //! visits a few at a time (`visit_hibernating`).
+//!
+//! Codes such as Z2 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
 

@@ -6,6 +6,8 @@
 //! | `shard_map` | tells stores about the shards that they do not hold |
 //! | `awake` | lists the replicas that are not hibernating |
 //! | `no_leader` | detects shards without a reachable leader |
+//!
+//! Codes such as M4 name rules in `docs/internals/rules.md`.
 
 pub(crate) mod awake;
 mod no_leader;

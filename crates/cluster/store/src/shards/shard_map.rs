@@ -7,6 +7,8 @@
 //! The same reports tell a replica that it was removed (M4). Replica ids are never reused (M3), so any store may report
 //! that. But a report that is older than the replica's own configuration is ignored: after a forced recovery, it may
 //! come from the lost majority.
+//!
+//! Codes such as M4 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Membership, PeerMessage, ShardInfo};
 use quorate_storage::{ShardId, StoreId};

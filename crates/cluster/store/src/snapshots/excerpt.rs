@@ -1,5 +1,7 @@
 //! An in-memory copy of the few rows that are needed to install a snapshot. By then the engine may have flushed the
 //! staged rows, and the reactor must not wait for the disk (J5).
+//!
+//! Codes such as J5 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

@@ -21,6 +21,8 @@
 //! | `receive`, `excerpt` | stages the chunks, and installs the snapshot (P5) |
 //! | `log_hold` | retains the log entries that the receiver needs afterwards |
 //! | `state` | the transfers in progress |
+//!
+//! Codes such as P5 name rules in `docs/internals/rules.md`.
 
 mod chunking;
 pub(crate) mod excerpt;

@@ -6,6 +6,8 @@
 //! After the last chunk, the snapshot message is stepped into the Raft core. If the core accepts it, one engine batch
 //! switches the shard to the new space. When that batch is durable the log is reset, and only then is the snapshot
 //! acknowledged to the leader.
+//!
+//! Codes such as P5 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_model_common::{Space, sessions};

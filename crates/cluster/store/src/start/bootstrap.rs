@@ -3,6 +3,8 @@
 //!
 //! All shards start as if a snapshot at [`FIRST`] had been installed. A replica that is added later therefore always
 //! gets a snapshot, and never just the log, which does not contain the initial state.
+//!
+//! Codes such as P4 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::{Space, Txn};
 use quorate_proto::{Answer, ControlCommand, FirstState};

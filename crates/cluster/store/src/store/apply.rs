@@ -4,6 +4,8 @@
 //! shard takes one step: it executes a run of entries, applies a membership change, or adopts the result of its
 //! background job. Entries that exceed the budget or need the disk go to such a job. The steps on the reactor share one
 //! write batch of the engine, and their clients are answered after it is written.
+//!
+//! Codes such as A5 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::Budgeted;
 use quorate_proto::ForwardBody;

@@ -1,5 +1,7 @@
 //! Round-robin scheduling of the shards that have entries to apply, within a budget of rows per event-loop iteration
 //! (A4).
+//!
+//! Codes such as A4 name rules in `docs/internals/rules.md`.
 
 use std::collections::VecDeque;
 

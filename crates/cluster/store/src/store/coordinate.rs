@@ -1,5 +1,7 @@
 //! Drives the two-phase commit coordinator of cross-shard transactions, while a replica here leads the coordinator's
 //! shard (rules C). The protocol is in `model::coordinator`; this file feeds it and carries out its output.
+//!
+//! Codes such as C7 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Answer, Feature, ForwardBody, Op, Outcome, Query};
 use quorate_storage::ShardId;

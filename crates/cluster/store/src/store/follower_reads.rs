@@ -7,6 +7,8 @@
 //!
 //! If anything goes wrong, the reads go to the leader: when the index does not come within a few ticks, the replica lags,
 //! the leader changes, or the shard is split. So no read waits here until its deadline.
+//!
+//! Codes such as R4 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, VecDeque};
 

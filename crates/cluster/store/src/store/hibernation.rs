@@ -12,6 +12,8 @@
 //!
 //! A hibernating replica still takes messages and requests, and wakes at the end of the event loop's iteration if they have
 //! left it work. To Raft a replica without ticks is one with a slow clock, so no mistake here can lose a write.
+//!
+//! Codes such as Z2 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

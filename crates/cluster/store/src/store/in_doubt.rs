@@ -3,6 +3,8 @@
 //! A shard that has prepared a cross-shard batch keeps its slots locked until the coordinator sends `Finish`. That message can
 //! be lost with a connection or a leader. So the worker asks the coordinator about each batch that has been prepared for a
 //! whole tick, and proposes the `Finish` itself.
+//!
+//! The rules are listed in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

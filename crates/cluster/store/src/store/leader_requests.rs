@@ -3,6 +3,8 @@
 //! A write is checked against its exactly-once session, the model's admission rules and the free disk space, and then
 //! goes to the replica to be proposed. A read is confirmed by the lease or a read index, and then served. Either may
 //! first have to wait in the sequencer.
+//!
+//! Codes such as E9 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Answer, ForwardBody, Op, Outcome, Session, SessionWrite};
 

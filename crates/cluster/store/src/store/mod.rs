@@ -32,6 +32,8 @@
 //! | `log_gc` | removes log entries that the engine has made durable |
 //! | `may_stop` | says whether all shards can do without a node |
 //! | `status`, `regions`, `under_replicated` | report to operators, routers and checks |
+//!
+//! Codes such as U3 name rules in `docs/internals/rules.md`.
 
 mod apply;
 mod apply_queue;

@@ -1,4 +1,6 @@
 //! Opening a store: creates its replicas from what the engine and the log hold.
+//!
+//! Codes such as P1 name rules in `docs/internals/rules.md`.
 
 use quorate_member::{LogToken, first_records};
 use quorate_model_common::{Txn, sessions};

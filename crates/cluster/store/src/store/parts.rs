@@ -1,5 +1,7 @@
 //! The components of a store that serving a read needs. They are borrowed separately from the read queues, so that the
 //! queues' methods can take them as an argument.
+//!
+//! Codes such as J1 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::Budgeted;
 use quorate_proto::{Answer, Outcome, Query};

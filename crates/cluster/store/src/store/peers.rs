@@ -1,5 +1,7 @@
 //! Handles connections to other nodes and their messages. Each message is routed to the worker that owns its shard, and
 //! there to its component. Raft messages are filtered, and update the leader lease, on their way into the core.
+//!
+//! Codes such as K3 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Outcome, PeerMessage, RaftEnvelope, Request, UnsplittableSet};
 use quorate_raft::{Index, MessageBody};

@@ -1,5 +1,7 @@
 //! Connects publish/subscribe (`model::redis::pubsub`) to the store. This file gives it the state of the local replicas
 //! and requests, releases the answers that waited for messages to be delivered, and proposes its entries.
+//!
+//! Codes such as E12 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{EntryMark, Feature, Op, ShardProgress, UnknownReason, Unsplittable};
 use quorate_request::Span;

@@ -7,6 +7,8 @@
 //!
 //! Leaders and followers both bring their reads here. [`ReadQueue::proceed`] is the one place that acts on what the
 //! model has said about a read.
+//!
+//! Codes such as J1 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

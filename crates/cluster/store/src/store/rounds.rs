@@ -2,6 +2,8 @@
 //!
 //! The leader runs a shard's waiting scripts as one "round" outside the store. When the round ends, the scripts' writes
 //! are proposed like any others, so followers replicate effects and run no scripts.
+//!
+//! The rules are listed in `docs/internals/rules.md`.
 
 use quorate_proto::Op;
 

@@ -1,4 +1,6 @@
 //! What a node reports about its shards: routes for clients, status for operators, digests for comparison.
+//!
+//! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

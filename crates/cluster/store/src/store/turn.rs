@@ -3,6 +3,8 @@
 //! For every replica with work it proposes the new writes, sends the messages, adds the new entries to one shared log
 //! write, and queues the committed entries to be applied. Responses that acknowledge entries or votes are sent only
 //! when the driver (the server or the simulator) reports that log write as durable.
+//!
+//! Codes such as P5 name rules in `docs/internals/rules.md`.
 
 use quorate_member::{LogToken, LogWrites};
 use quorate_proto::{Feature, PeerMessage, RaftEnvelope};

@@ -1,4 +1,6 @@
 //! Sends and receives the messages between a store's workers: the threads among which its shards are divided (rules K).
+//!
+//! Codes such as K4 name rules in `docs/internals/rules.md`.
 
 use super::Store;
 use crate::error::StoreError;

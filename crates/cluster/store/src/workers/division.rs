@@ -1,4 +1,6 @@
 //! Assigns shards to the workers of a store, and routes incoming peer messages to the right worker.
+//!
+//! Codes such as K1 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Outcome, PeerMessage, PubSubMessage};
 use quorate_storage::ShardId;

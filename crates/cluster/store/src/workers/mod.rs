@@ -12,6 +12,8 @@
 //! | `notes` | the messages between workers |
 //! | `neighbors` | what a worker knows about the other workers' replicas |
 //! | `team` | one worker's outgoing messages, and the last known status of the others |
+//!
+//! The rules are listed in `docs/internals/rules.md`.
 
 pub(crate) mod division;
 pub(crate) mod neighbors;

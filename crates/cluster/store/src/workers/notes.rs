@@ -1,4 +1,6 @@
 //! The messages that the workers of a store send each other.
+//!
+//! Codes such as K3 name rules in `docs/internals/rules.md`.
 
 use std::sync::Arc;
 

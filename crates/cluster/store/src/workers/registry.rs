@@ -4,6 +4,8 @@
 //! only if no other replica overlaps it. Messages between workers would be too slow to prevent races here. So whoever
 //! creates or removes a replica, or changes its span, holds the registry's lock while checking it, writing to the
 //! engine and updating it.
+//!
+//! Codes such as K2 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

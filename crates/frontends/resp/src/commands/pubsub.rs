@@ -3,6 +3,8 @@
 //! PUBLISH is not here: it is a write that goes through a shard's log like any other. A topic is a channel, a pattern
 //! or a sharded channel. SUBSCRIBE is confirmed only when the cluster knows of the subscription, and a subscriber that
 //! might miss a message is disconnected.
+//!
+//! Codes such as E3 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

@@ -9,6 +9,8 @@
 //!
 //! Until the cluster's version supports transactions, they are refused as a whole. MULTI is accepted even then: after
 //! an error reply to it, some clients read no further replies, and others send neither EXEC nor DISCARD.
+//!
+//! The rules are listed in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
 

@@ -2,6 +2,8 @@
 //!
 //! A [`Group`] tracks the requests (its parts) of one command and combines their answers into one reply. If parts fail,
 //! the reply reports the worst failure, and never claims that nothing was written when some keys were.
+//!
+//! Codes such as S5 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, CommandError, Reply, Session, Token, UnknownReason};

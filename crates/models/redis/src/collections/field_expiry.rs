@@ -1,5 +1,7 @@
 //! Expiry of hash fields. Fields expire when a write opens their hash, when a read asks for them, or in a
 //! sweep (rules T).
+//!
+//! The rules are listed in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;

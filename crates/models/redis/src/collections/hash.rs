@@ -10,6 +10,8 @@
 //! Any number of fields can expire at once, but applying a log entry must not take long. So fields expire
 //! logically, by raising `expired_ms`, which hides them even if the clock later goes back. Their rows, the
 //! *backlog*, are removed a few at a time (T4).
+//!
+//! Codes such as T4 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_proto::Field;

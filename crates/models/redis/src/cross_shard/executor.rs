@@ -3,6 +3,8 @@
 //! A pass runs the transactions in order on the rows fetched so far. A transaction that reads only fetched
 //! rows is final. From the first one that misses a row, the pass continues only to discover further misses,
 //! so that one round trip can fetch them all.
+//!
+//! Codes such as O4 name rules in `docs/internals/rules.md`.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -15,6 +15,8 @@
 //!
 //! Two parts are in `keys/`, because commands call them: `clocks` chooses the batch's time in each shard, and
 //! `misses` handles elements that are not fetched.
+//!
+//! The rules are listed in `docs/internals/rules.md`.
 
 mod executor;
 mod fetched;

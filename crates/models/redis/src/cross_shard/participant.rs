@@ -2,6 +2,8 @@
 //!
 //! Spaces differ between stores, so the coordinator names rows without their space. This module maps such
 //! names to slots and engine keys, and reads the rows.
+//!
+//! The rules are listed in `docs/internals/rules.md`.
 
 use std::ops::Range;
 

@@ -1,4 +1,6 @@
 //! One cross-shard transaction: what it needs, how it runs, and how a retry of it is recognized.
+//!
+//! Codes such as C10 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_proto::{

@@ -4,6 +4,8 @@
 //! A shard creates the new encodings from its first [`Op::ConversionProgress`](quorate_proto::Op::ConversionProgress) on. Its leader
 //! then walks over all keys with [`search`], and proposes a conversion step for each old one. Commands handle
 //! both encodings at any time, because a cross-shard transaction can write either.
+//!
+//! Codes such as T3 name rules in `docs/internals/rules.md`.
 
 mod scan;
 mod sorted_sets;

@@ -1,5 +1,7 @@
 //! Active expiry in database 0: finds the keys whose deadline has passed, and applies the sweep that removes
 //! them (T3).
+//!
+//! Codes such as T3 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, Op, Run, RunIn};

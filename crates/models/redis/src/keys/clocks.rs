@@ -12,6 +12,8 @@
 //! A shard gets the latest time within its range that the coordinator or another shard has. So clocks that
 //! agree give the whole batch one time, exactly as in Redis, and a clock outside a shard's range has no
 //! effect on that shard.
+//!
+//! Codes such as T5 name rules in `docs/internals/rules.md`.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

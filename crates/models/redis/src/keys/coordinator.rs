@@ -1,5 +1,7 @@
 //! The methods of [`Keys`] that matter only at the coordinator of cross-shard transactions, where each shard
 //! has its own time and all of database 0 is accessible.
+//!
+//! Codes such as T6 name rules in `docs/internals/rules.md`.
 
 use std::ops::Range;
 

@@ -8,6 +8,8 @@
 //! - A command that names many elements reads them all before it changes any: [`Keys::look_ahead`].
 //! - A lookup whose caller can handle any answer may treat a miss as absence: [`absent_if_missed`].
 //! - The transaction or script continues after the failed command: see `scripts/misses.rs`.
+//!
+//! Codes such as C13 name rules in `docs/internals/rules.md`.
 
 use quorate_storage::engine::EngineError;
 

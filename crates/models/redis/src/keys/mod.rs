@@ -4,6 +4,8 @@
 //! Its methods look keys up, replace and delete them. They take care of lazy expiry, keep the expiry index up
 //! to date, and mark the elements of replaced values as garbage. Higher layers add methods for collections
 //! and for single operations.
+//!
+//! Codes such as T2 name rules in `docs/internals/rules.md`.
 
 pub(crate) mod clocks;
 pub(crate) mod coordinator;

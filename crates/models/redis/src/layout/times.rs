@@ -1,4 +1,6 @@
 //! The times that commands use instead of a clock.
+//!
+//! Codes such as T1 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::Command;
 

@@ -2,6 +2,8 @@
 //!
 //! A large value keeps its elements in rows of their own, whose keys contain the slot and a *generation*: a number that
 //! is given out once. The payload of the key records that number.
+//!
+//! Codes such as T7 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_storage::engine::{EngineError, Pair};

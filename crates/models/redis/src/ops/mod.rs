@@ -3,6 +3,8 @@
 //! The most common commands (SET, INCR, EXPIRE, ...) are stored in the Raft log as a compact [`Op`] instead
 //! of as their arguments. The same code serves those entries, and the same commands inside transactions and
 //! scripts.
+//!
+//! Codes such as T1 name rules in `docs/internals/rules.md`.
 
 mod copy;
 mod deadlines;

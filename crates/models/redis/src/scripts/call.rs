@@ -1,4 +1,6 @@
 //! How a script travels to its shard's leader: as one of the commands of a [`Run`].
+//!
+//! Codes such as Q3 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_proto::{Op, Run};

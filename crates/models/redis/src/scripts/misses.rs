@@ -1,5 +1,7 @@
 //! Lets a script or transaction at the coordinator continue after a command needed an element that is not
 //! fetched yet, so that one pass finds as many missing rows as possible (C13).
+//!
+//! Codes such as C13 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
 

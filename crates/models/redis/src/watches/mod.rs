@@ -7,6 +7,8 @@
 //! The table is not replicated. When the leader proposes an EXEC, it replaces each mark by a *verdict*: the
 //! fingerprint (a hash of the value) that the key had, or [`BROKEN`]. Every replica compares the verdict with
 //! the key, which also detects that a key has expired.
+//!
+//! The rules are listed in `docs/internals/rules.md`.
 
 mod lookups;
 

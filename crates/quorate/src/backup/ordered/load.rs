@@ -1,4 +1,6 @@
 //! Restores ordered keys into a cluster. Each piece of `txn` is written as an ordinary two-phase transaction.
+//!
+//! Codes such as B3 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_client::resp::Reply;

@@ -1,4 +1,6 @@
 //! Reads the shards of `raw` in the order of their keys, each from one view (B1).
+//!
+//! Codes such as B1 name rules in `docs/internals/rules.md`.
 
 use quorate_client::Command;
 use quorate_client::resp::Reply;

@@ -2,6 +2,8 @@
 //!
 //! Garbage collection may drop the versions that only a snapshot older than the *safe point* could read. So the backup
 //! holds the safe point back at its timestamp while it reads (B3).
+//!
+//! Codes such as B3 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -4,6 +4,8 @@
 //! Header and body have separate checksums, so that a corrupt body can be attributed to its shards. Both are seeded
 //! with the segment's sequence number and the frame's offset (P3). So neither a stale frame in a recycled segment nor a
 //! misdirected write is ever valid.
+//!
+//! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use crate::ShardId;
 

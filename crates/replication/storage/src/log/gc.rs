@@ -12,6 +12,8 @@
 //! Garbage collection always terminates: each step frees a segment, continues the pass, or prepares the one next
 //! segment. A pass never grows, and without new writes no other pass starts. This matters because the overhead of
 //! frames, headers and unused segment ends can keep the live records below half of the log for ever.
+//!
+//! Codes such as P2 name rules in `docs/internals/rules.md`.
 
 use std::io;
 

@@ -4,6 +4,8 @@
 //! An *extent* says that the entries `first..=last` of a shard are stored in one segment, each exactly once at or after
 //! the offset `from`. Older versions of them, before `from` or in other segments, are dead. That is enough to recognize
 //! the live entries when a segment is read again.
+//!
+//! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

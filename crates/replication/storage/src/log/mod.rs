@@ -14,6 +14,8 @@
 //! | `set`, `adopt` | the logs of several workers, and changing their number |
 //! | `gc`, `pool`, `index` | garbage collection; preallocating and recycling segments; which records are live |
 //! | `frame`, `op`, `segment` | the file format, drawn in `docs/internals/formats-log.md` |
+//!
+//! Codes such as P5 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

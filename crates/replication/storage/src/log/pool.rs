@@ -2,6 +2,8 @@
 //!
 //! A *spare* file gets a segment's name only once its header is durable, so a file with such a name has a complete
 //! header unless it is corrupt. Sequence numbers are never reused (P3).
+//!
+//! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use std::io;
 

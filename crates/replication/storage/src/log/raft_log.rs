@@ -1,5 +1,7 @@
 //! The write path of the Raft log: a batch becomes one frame, written with one system call, and a sync makes it
 //! durable.
+//!
+//! Codes such as P2 name rules in `docs/internals/rules.md`.
 
 use std::collections::VecDeque;
 use std::io;

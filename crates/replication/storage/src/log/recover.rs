@@ -9,6 +9,8 @@
 //! the page cache, and after a failed sync, syncing the old file again would prove nothing. If the newest segment is
 //! mostly empty, or none of it is known to be synced, it is copied whole and leaves the chain, so that a crash loop
 //! does not pile up segments.
+//!
+//! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;

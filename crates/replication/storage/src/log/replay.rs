@@ -1,4 +1,6 @@
 //! Replays the frames when the log is opened: builds the index and collects the entries.
+//!
+//! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

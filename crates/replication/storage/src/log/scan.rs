@@ -1,4 +1,6 @@
 //! Splits a segment into valid frames and the holes between them, for recovery.
+//!
+//! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use std::ops::Range;
 

@@ -3,6 +3,8 @@
 //! A segment is *prepared* once its header is durable and it has its name, and *begun* once its begin record is valid.
 //! All earlier segments are synced before the begin record is written, so a valid one proves that everything up to
 //! `Link::end` of the previous segment was durable.
+//!
+//! Codes such as P8 name rules in `docs/internals/rules.md`.
 
 use super::OpenError;
 use super::frame::{self, seed};

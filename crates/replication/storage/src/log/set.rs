@@ -9,6 +9,8 @@
 //! set2.0of3.raft-….log     set 2: the log of the first of three workers
 //! set3.unfinished          set 3 is being written
 //! ```
+//!
+//! Codes such as P9 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

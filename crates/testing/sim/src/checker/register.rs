@@ -4,6 +4,8 @@
 //! A value is gone once an operation that began after its acknowledgement finds another value or none, or overwrites
 //! it. No later read may return it. Reads at a deposed leader, or clocks that disagree about an expiry time (T2), would
 //! break this.
+//!
+//! Codes such as T2 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

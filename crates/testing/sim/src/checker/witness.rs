@@ -8,6 +8,8 @@
 //!
 //! Every client has to see a write once a leader has applied it, once it was answered (possibly by a deposed leader),
 //! or once either is true of a later entry in the shard's log.
+//!
+//! Codes such as T1 name rules in `docs/internals/rules.md`.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap, VecDeque};

@@ -1,5 +1,7 @@
 //! Tracks which replicas of a machine were hit by disk damage (P3). The simulator keeps its own record, because a store
 //! that overlooked the damage would report its replicas as healthy.
+//!
+//! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -9,6 +9,8 @@
 //! | `requests`, `translation` | requests as Redis commands, and replies as outcomes |
 //! | `deadlines` | the check that every request is answered in time |
 //! | `views`, `controller` | accessors for leaders, members and the controller's state |
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 mod batch_step;
 mod clients;

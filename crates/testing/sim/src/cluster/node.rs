@@ -1,4 +1,6 @@
 //! A simulated machine. Its disks and clocks outlive the processes that run on it.
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{CLUSTER_VERSION_MAX, Feature, Service, SessionTotals};
 use quorate_storage::disk::SimDisk;

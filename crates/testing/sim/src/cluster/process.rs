@@ -2,6 +2,8 @@
 //!
 //! In one event-loop turn of the process, the workers run in random order until none has work left. To simulate thread
 //! scheduling, a worker is occasionally descheduled, until the next tick at most.
+//!
+//! Codes such as L1 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,7 @@
 //! Drives the production code for circuits, as the server does. A circuit connects two nodes through a third one while
 //! their direct link is cut.
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_proto::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, CircuitHello, CircuitMessage, PeerMessage};

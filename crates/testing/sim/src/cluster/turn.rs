@@ -1,5 +1,7 @@
 //! The effects of a turn (one iteration of a process's event loop), and the reasons for which a process stops by
 //! itself.
+//!
+//! Codes such as P2 name rules in `docs/internals/rules.md`.
 
 use quorate_client_core::resp::Reply;
 use quorate_proto::{CommandError, PeerMessage, Published, Run};

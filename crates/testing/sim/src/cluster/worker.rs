@@ -4,6 +4,8 @@
 //! A turn (one iteration of the event loop) takes the pending inputs, then advances Raft, sends, applies and replies
 //! until nothing is left to do. Log batches go through the server's queue: small ones are written at once, a large one
 //! in steps between syncs. Syncs of the log and the engine complete in later events.
+//!
+//! Codes such as K4 name rules in `docs/internals/rules.md`.
 
 use std::collections::VecDeque;
 

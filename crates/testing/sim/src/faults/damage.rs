@@ -1,5 +1,7 @@
 //! Injects damage at rest: while a machine is down, bits of synced log records flip, or its log or its engine is lost
 //! (P3, X-10).
+//!
+//! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use quorate_raft::Index;
 use quorate_storage::disk::SimDisk;

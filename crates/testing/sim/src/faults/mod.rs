@@ -8,6 +8,8 @@
 //! | `steps` | faults with several steps |
 //! | `damage` | flipped bits in the log, and lost logs or engines |
 //! | `shards`, `placement` | administrative operations that are scheduled like faults: moves, splits, groups and stores |
+//!
+//! Codes such as H1 name rules in `docs/internals/rules.md`.
 
 mod batches;
 mod damage;

@@ -1,4 +1,6 @@
 //! Random membership changes and splits of shards during faults.
+//!
+//! Codes such as L3 name rules in `docs/internals/rules.md`.
 
 use std::ops::Range;
 

@@ -1,5 +1,7 @@
 //! Faults that wait for a certain state of the cluster. They hit short windows that faults at random times would rarely
 //! find.
+//!
+//! Codes such as P4 name rules in `docs/internals/rules.md`.
 
 use quorate_raft::{Role, Term};
 use quorate_storage::log::LogOp;

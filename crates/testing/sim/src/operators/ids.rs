@@ -3,6 +3,8 @@
 //!
 //! A request to a node that dies may stay unanswered. All others must be answered in the liveness phase. Some requests
 //! try to bootstrap the cluster again (PS-08) or to register under another store's id (P7), and must be refused.
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

@@ -4,6 +4,8 @@
 //!
 //! Each change allows its user exactly one key, named after the change's number. The key that a login may read
 //! therefore shows which change applies to it.
+//!
+//! Codes such as K4 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,8 @@
 //!
 //! Such a vote only causes visible harm when many other things coincide, so the oracle inspects every vote that is
 //! sent.
+//!
+//! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

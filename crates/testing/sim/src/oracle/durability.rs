@@ -1,5 +1,7 @@
 //! Oracle: acknowledged entries survive a crash (rules P). When a process restarts, its log must still hold every entry
 //! that it acknowledged to a leader, unless that entry was replaced later.
+//!
+//! The rules are listed in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,8 @@
 //!
 //! Whenever a leader's state changes, it is compared with the shard's other leaders at the same virtual instant, each
 //! on its own clock.
+//!
+//! Codes such as L3 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

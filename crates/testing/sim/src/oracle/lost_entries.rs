@@ -3,6 +3,8 @@
 //!
 //! The oracle compares each replica's log with the acknowledgements that it saw on the network, so it does not rely on
 //! the store to detect the damage.
+//!
+//! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

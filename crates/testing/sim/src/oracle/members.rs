@@ -1,6 +1,8 @@
 //! Oracle for membership changes (rules M). From the replicas, tombstones and configuration changes that it sees, it
 //! checks that a replica id is only ever used on one store (M3), that an erased replica never comes back (M4), and that
 //! a replica has the shard's state before it becomes a voter (M1).
+//!
+//! Codes such as M3 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

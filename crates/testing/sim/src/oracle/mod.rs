@@ -24,6 +24,8 @@
 //! | a node gets only what its release knows | | `releases` |
 //! | the log stays within its bounds | | `log_bounds` |
 //! | the schedulers make no shard less safe | | `tolerance` |
+//!
+//! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 mod abstention;
 mod append_only;

@@ -1,5 +1,7 @@
 //! Feeds the oracles from the cluster: with the effects of every turn (one iteration of a node's event loop), and with
 //! occasional full scans of a replica.
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Command, PeerMessage, Service};
 use quorate_raft::{Entry, Index, Payload, Role};

@@ -1,5 +1,7 @@
 //! Oracle: a shard's time, the highest timestamp among its applied entries, never decreases (T1). This must hold even
 //! though a new leader may stamp entries before it knows the highest timestamp.
+//!
+//! Codes such as T1 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,7 @@
 //! Oracle: a leader holds no lease between proposing a split and applying it (L3), because the new shard may already
 //! accept writes on another node.
+//!
+//! Codes such as L3 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

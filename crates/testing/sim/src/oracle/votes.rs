@@ -3,6 +3,8 @@
 //!
 //! A second vote needs a second candidate at the right moment, so the oracle also checks durability directly: a
 //! restarted process must have its last vote or a later term.
+//!
+//! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,6 @@
 //! The kinds of faults. Most are injected at single moments, and some last through the whole safety phase.
+//!
+//! Codes such as H1 name rules in `docs/internals/rules.md`.
 
 use std::fmt;
 use std::str::FromStr;

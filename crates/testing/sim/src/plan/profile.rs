@@ -1,4 +1,6 @@
 //! Profiles: named sets of the faults and workloads that a seed may choose from.
+//!
+//! The rules are listed in `docs/internals/rules.md`.
 
 use std::fmt;
 use std::str::FromStr;

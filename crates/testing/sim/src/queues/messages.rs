@@ -1,6 +1,8 @@
 //! The checker for pub/sub (rules E). It compares what leaders send and what nodes deliver with the Raft logs: only
 //! committed messages are delivered, at most once and in the order of their commands, and a leader sends every message
 //! that it retains to every connected store.
+//!
+//! Codes such as E1 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -8,6 +8,8 @@
 //! | `model`, `checker` | the expected replies, and the comparison with the logs |
 //! | `messages` | the checker for pub/sub |
 //! | `liveness` | the checks of the liveness phase |
+//!
+//! The rules are listed in `docs/internals/rules.md`.
 
 mod checker;
 mod clients;

@@ -1,5 +1,7 @@
 //! The reference model of a key group for the `queues` workload: its state, and the replies of jobs. It shares no code
 //! with the store.
+//!
+//! Codes such as X3 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeSet, VecDeque};
 

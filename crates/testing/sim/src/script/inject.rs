@@ -1,5 +1,7 @@
 //! The [`World`] methods with which a scripted test injects faults into nodes, disks, clocks and the network. A fault
 //! lasts for the given time, or until the test undoes it.
+//!
+//! Codes such as H1 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::PeerMessage;
 use quorate_storage::ShardId;

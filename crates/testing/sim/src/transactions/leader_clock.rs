@@ -1,4 +1,6 @@
 //! Reads the wall clock of a slot's leader. Keys must expire by that clock (T5).
+//!
+//! Codes such as T5 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::Feature;
 use quorate_raft::Term;

@@ -1,6 +1,8 @@
 //! A client that sets an expiring key (an application's lock) in a cross-shard script, and polls until it expires. The
 //! key must expire by the clock of its own shard's leader, whatever the clocks of the coordinator and the other shards
 //! show (T5).
+//!
+//! Codes such as T5 name rules in `docs/internals/rules.md`.
 
 use quorate_client_core::resp::Reply;
 use quorate_store::kv::slot_of;

@@ -1,5 +1,7 @@
 //! Checks exactly-once sessions (rules S) with *probes*: a write is deliberately resent although its outcome is known,
 //! and must not run again. A well-behaved client never does this.
+//!
+//! Codes such as S4 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_client_core::{Command, Once};

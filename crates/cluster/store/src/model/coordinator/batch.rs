@@ -4,6 +4,8 @@
 //! their rows, and a *pass*, which executes its transactions on the rows fetched so far. Once no transaction misses a
 //! row, the batch commits in two phases. Transactions that need too many passes or too much data are moved to a later
 //! batch, or refused.
+//!
+//! Codes such as O4 name rules in `docs/internals/rules.md`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -3,6 +3,8 @@
 //! A `Decide` entry writes a row for a committed batch. The leader sends `Finish` to each written shard until all have
 //! acknowledged it, and a later `Decide` then deletes the row. A new leader reads the remaining rows and resumes.
 //! Aborts are not recorded.
+//!
+//! Codes such as C9 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,7 @@
 //! The coordinator's inputs and outputs. It does no I/O itself: the store passes in its state and carries out the
 //! output.
+//!
+//! Codes such as E12 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

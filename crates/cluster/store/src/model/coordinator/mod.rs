@@ -25,6 +25,8 @@
 //! | `pass` | one execution of the transactions, on a script thread |
 //! | `decisions` | the replicated commit decisions, and their deletion |
 //! | `io` | inputs from the store, and outputs to it |
+//!
+//! Codes such as C8 name rules in `docs/internals/rules.md`.
 
 mod batch;
 pub(crate) mod decisions;

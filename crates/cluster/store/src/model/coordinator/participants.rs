@@ -1,5 +1,7 @@
 //! The shards that take part in a batch: their lock tokens, and the requests that lock, renew, prepare and release
 //! them.
+//!
+//! Codes such as E12 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -2,6 +2,8 @@
 //!
 //! A transaction that needs an unresponsive shard is set aside until that shard answers a probe, so that it does not
 //! stall the others. Later transactions of the same connection wait with it, to keep their order.
+//!
+//! Codes such as C10 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;

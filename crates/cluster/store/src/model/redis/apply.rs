@@ -1,5 +1,7 @@
 //! Applies committed writes to Redis keys, and passes their effects on to watches, blocked clients, expiry and
 //! subscribers.
+//!
+//! Codes such as A3 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_model_redis::watches::{Hidden, Lookups};

@@ -4,6 +4,8 @@
 //! Blocking is not replicated. The node sends a `Wait`, a long poll that the shard's leader answers when the command
 //! would find something (see `waits`). The node then sends the command as an ordinary request. If another client was
 //! faster, or the leader has changed, it waits again, and keeps its place in line.
+//!
+//! Codes such as W3 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_model_redis::commands::{self, LAST_IDS};

@@ -2,6 +2,8 @@
 //!
 //! The scripts of a pipeline share a *chain* id. Once one is sent back for leaving its slot, the leader also sends back
 //! the later scripts of that chain, so that they cannot overtake it.
+//!
+//! Codes such as Q3 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
 

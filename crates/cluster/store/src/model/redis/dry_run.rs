@@ -2,6 +2,8 @@
 //!
 //! The commands of clients with reservations run first, which removes the elements that they will take. The candidates
 //! follow in arrival order. So a push wakes exactly as many clients as it can serve.
+//!
+//! Codes such as W1 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
 

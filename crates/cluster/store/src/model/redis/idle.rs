@@ -1,4 +1,6 @@
 //! Computes how long a Redis shard may hibernate before it has expiry work to do (Z4).
+//!
+//! Codes such as Z4 name rules in `docs/internals/rules.md`.
 
 use quorate_model_redis as kv;
 

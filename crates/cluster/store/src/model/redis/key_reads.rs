@@ -1,4 +1,6 @@
 //! The fast path for GET and similar reads of one key, which need only the applied state.
+//!
+//! Codes such as T2 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::panics::contain;
 use quorate_model_redis::{self as kv, KeyCounts, Read, ReadTime};

@@ -19,6 +19,8 @@
 //! | `idle` | how long the shard may hibernate (rules Z) |
 //! | `counting` | building the key statistics |
 //! | `size_scan` | finding the slot at which to split |
+//!
+//! The rules are listed in `docs/internals/rules.md`.
 
 mod apply;
 pub(super) mod audience;

@@ -20,6 +20,8 @@
 //! | `key_feed` | reports changed keys (E6) |
 //! | `key_sources` | detects lost reports (E7) |
 //! | `sending` | sends to other stores and workers |
+//!
+//! Codes such as E4 name rules in `docs/internals/rules.md`.
 
 mod confirmations;
 mod gaps;

@@ -2,6 +2,8 @@
 //!
 //! A script must see the state after all entries before its own. So nothing is proposed between the moment at which its
 //! snapshot is taken and its entry. A transaction with a WATCH waits here too, until its watches can be checked (V2).
+//!
+//! The rules are listed in `docs/internals/rules.md`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -2,6 +2,8 @@
 //!
 //! `serve` answers on the reactor. If that would block or take too long, `reading` packs the read up for a background
 //! job, and `conclude` finishes it with the job's result.
+//!
+//! Codes such as T2 name rules in `docs/internals/rules.md`.
 
 use std::sync::Arc;
 

@@ -3,6 +3,8 @@
 //! A woken client has a reservation until its pop is applied. Clients are woken together, and their pops arrive in any
 //! order. So each pop waits for those with earlier reservations on the same keys. Otherwise a command that takes
 //! several elements could take those meant for others.
+//!
+//! The rules are listed in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -2,6 +2,8 @@
 //!
 //! The driver (the server or the simulator) runs it on a script thread. It changes nothing, and only returns each
 //! script's effects, which the leader then proposes: see `rounds`.
+//!
+//! Codes such as O4 name rules in `docs/internals/rules.md`.
 
 use std::cell::RefCell;
 use std::sync::Arc;

@@ -6,6 +6,8 @@
 //!
 //! To share that cost, all waiting scripts and the writes between them run together, as a *round* (see `round`). If the
 //! term or the log has changed when a round ends, its results are discarded and the scripts run again.
+//!
+//! Codes such as Q3 name rules in `docs/internals/rules.md`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

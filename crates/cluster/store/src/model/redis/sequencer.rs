@@ -16,6 +16,8 @@
 //!
 //! The methods for each subject are in `participant::gate` (locks), `rounds` (scripts), `waking` (blocked clients) and
 //! `watching` (WATCH).
+//!
+//! Codes such as O4 name rules in `docs/internals/rules.md`.
 
 use quorate_model_redis::scripts::scripted;
 use quorate_model_redis::watches::Watches;

@@ -8,6 +8,8 @@
 //!
 //! A search scans the engine and may need a background job. So the leader remembers the time until which it would find
 //! nothing.
+//!
+//! Codes such as T3 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::Txn;
 use quorate_model_redis as kv;

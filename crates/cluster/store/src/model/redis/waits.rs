@@ -7,6 +7,8 @@
 //! Until that write is applied, the client has a *reservation* for the element that it will find. The leader dry-runs
 //! the waits in arrival order, on a state without the reserved elements. So a push wakes as many clients as it can
 //! serve, and a later client does not overtake an earlier one.
+//!
+//! The rules are listed in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

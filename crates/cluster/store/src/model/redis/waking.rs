@@ -1,5 +1,7 @@
 //! The sequencer's handling of blocked clients: registers them, and wakes them when a dry run shows that their commands
 //! would find something (rules W). See `waits` for an overview.
+//!
+//! Codes such as W1 name rules in `docs/internals/rules.md`.
 
 use std::sync::Arc;
 

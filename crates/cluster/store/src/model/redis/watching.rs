@@ -2,6 +2,8 @@
 //!
 //! WATCH gives the client a mark for each key, and EXEC brings the marks back. The leader checks them just before it
 //! proposes the transaction, and puts the verdicts into the entry, so that all replicas agree.
+//!
+//! The rules are listed in `docs/internals/rules.md`.
 
 use quorate_model_redis::watches::{self, BYTES_MAX, Origin, Watches};
 use quorate_proto::{Answer, Op, Query};

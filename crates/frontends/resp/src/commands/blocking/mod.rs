@@ -4,6 +4,8 @@
 //! the key has data, and only then a write that takes the element. The store's `Blocked` decides on each next step;
 //! this module sends the requests, checks permissions again on wake-up, and cancels the wait if the client disconnects
 //! (rules W).
+//!
+//! Codes such as W4 name rules in `docs/internals/rules.md`.
 
 mod multi_slot;
 

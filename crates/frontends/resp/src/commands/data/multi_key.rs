@@ -3,6 +3,8 @@
 //! The reads see one consistent state (`validated_read`). The writes are atomic if the cluster is set to atomic.
 //! Otherwise, and in clusters too old to have a coordinator, each key is linearizable by itself, but the command as a
 //! whole is not atomic.
+//!
+//! Codes such as S5 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_model_redis::{slot_of, slot_of_op};

@@ -6,6 +6,8 @@
 //!
 //! A transaction's reply has a size limit, which MGET did not have in older releases. So unless the cluster is set to
 //! atomic, a reply that is too long for a transaction is served from the unvalidated reads.
+//!
+//! Codes such as Q4 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,6 +3,8 @@
 //! After a timeout a client cannot know whether its write ran. So it opens a session and numbers its writes. The shard
 //! stores each write's answer under the session id and sequence number, and answers a retry from that instead of
 //! running it again. ONCE STATUS tells whether a write ran, and makes sure that it never will if it did not.
+//!
+//! Codes such as W3 name rules in `docs/internals/rules.md`.
 
 mod session_ids;
 

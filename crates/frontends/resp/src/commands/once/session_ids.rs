@@ -10,6 +10,8 @@
 //!
 //! Shards know an owned session by its id without the mark, and by sequence numbers from 2^63 on. Clients cannot send
 //! such numbers, so removing the mark gives no access to another user's answers.
+//!
+//! Codes such as S7 name rules in `docs/internals/rules.md`.
 
 use quorate_acl::User;
 use quorate_proto::Session;

@@ -4,6 +4,8 @@
 //! code first, and sends it along with the call. That read must begin after the FCALL or its EXEC has arrived, or it
 //! could miss an acknowledged FUNCTION LOAD (X5). So the code is cached only for consecutive calls that had already
 //! arrived in the same pipeline.
+//!
+//! Codes such as X5 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

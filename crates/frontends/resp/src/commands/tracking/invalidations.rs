@@ -3,6 +3,8 @@
 //! A reply in flight may contain the value from before a change. If the invalidation overtook that reply, the client
 //! would cache the old value forever. So an invalidation waits for the replies to all commands that had begun when it
 //! arrived.
+//!
+//! Codes such as E8 name rules in `docs/internals/rules.md`.
 
 use std::collections::VecDeque;
 

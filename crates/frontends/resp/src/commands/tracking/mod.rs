@@ -3,6 +3,8 @@
 //! The connection's worker keeps the table of which client caches which keys, and hears of the changes in all shards.
 //! The session (a connection's state) tells the worker which keys it reads, and `invalidations` delivers the worker's
 //! notices to the client in a safe order (E8).
+//!
+//! Codes such as E8 name rules in `docs/internals/rules.md`.
 
 mod invalidations;
 mod options;

@@ -3,6 +3,8 @@
 //! The coordinator replies one commit before the shards apply the write and report its keys. In between, the client
 //! would read the old values from its cache. So the session (a connection's state) invalidates every key that the write
 //! may change, which can be more than it does change.
+//!
+//! Codes such as E8 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_model_redis::commands;

@@ -4,6 +4,8 @@
 //! proof is deliberately narrow. It accepts a script if each `redis.call` and `redis.pcall` has a literal command name
 //! and, wherever that command takes a key, `KEYS[…]` or a variable that never holds anything else. Anything it does not
 //! understand makes the proof fail, which only costs the wait.
+//!
+//! Codes such as Q5 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
 

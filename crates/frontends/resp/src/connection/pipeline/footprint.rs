@@ -1,4 +1,6 @@
 //! The ordering rules of a pipeline: which request of a connection must wait for which earlier one (rules Q).
+//!
+//! Codes such as Q3 name rules in `docs/internals/rules.md`.
 
 use quorate_model_redis::commands;
 use quorate_model_redis::commands::announcer_number;

@@ -9,6 +9,8 @@
 //! A script may turn out to need keys outside its slot. Its shard then returns it without running it, along with the
 //! scripts that were sent after it (its chain). They are held again, and sent to the coordinator of cross-shard
 //! transactions. So commands for other slots wait for a script, unless its text proves that it stays in its slot.
+//!
+//! Codes such as Q3 name rules in `docs/internals/rules.md`.
 
 mod declared_keys;
 mod footprint;

@@ -3,6 +3,8 @@
 //!
 //! Arity, flags, categories and key positions are Redis's, because cluster clients find the node for a
 //! command by them.
+//!
+//! Codes such as Q1 name rules in `docs/internals/rules.md`.
 
 mod index;
 mod keys;

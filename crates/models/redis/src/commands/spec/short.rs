@@ -1,5 +1,7 @@
 //! The types of a command's *short form*: a compact [`Op`] or [`Query`] that is sent and logged in place of
 //! the command's arguments.
+//!
+//! Codes such as T1 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Op, Query};
 

@@ -13,6 +13,8 @@
 //! before `current` refers to them, so only `current` is in doubt. Every start therefore rewrites the manifest under a
 //! new number, rewrites `current`, and syncs both, before it deletes a file or reports anything as durable (rules P1
 //! and P2).
+//!
+//! Codes such as P1 name rules in `docs/internals/rules.md`.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};

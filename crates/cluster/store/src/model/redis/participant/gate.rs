@@ -3,6 +3,8 @@
 //!
 //! Locking takes two steps. A `LockSlots` first *marks* its slots, so that later requests for them wait. It then queues
 //! behind the earlier requests, and is *granted* (in `fetch`) when those have completed.
+//!
+//! Codes such as C2 name rules in `docs/internals/rules.md`.
 
 use quorate_model_redis::cross_shard::participant::slot_of_row;
 use quorate_proto::{Answer, Feature, Finish, LockSlots, Op, Prepare, Query, Release};

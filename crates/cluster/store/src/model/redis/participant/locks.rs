@@ -1,4 +1,6 @@
 //! The leader's in-memory lock table: the one cross-shard batch that has slots of this shard, its phase, and its slots.
+//!
+//! Codes such as C5 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{BatchId, LockToken, Op, Query};
 use quorate_raft::{Index, Term};

@@ -21,6 +21,8 @@
 //! | `fetch` | answers a `LockSlots` with the rows |
 //! | `prepared` | applies Prepare and Finish |
 //! | `optimistic_reads` | cross-shard reads without locks |
+//!
+//! The rules are listed in `docs/internals/rules.md`.
 
 mod fetch;
 mod gate;

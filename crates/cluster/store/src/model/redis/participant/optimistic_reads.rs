@@ -4,6 +4,8 @@
 //! that the slots have not changed since that version. If none has, all values were current at one moment.
 //!
 //! For this the leader tracks when each slot last changed, but only while such reads are in use.
+//!
+//! Codes such as C12 name rules in `docs/internals/rules.md`.
 
 use std::ops::Range;
 

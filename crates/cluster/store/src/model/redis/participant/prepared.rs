@@ -2,6 +2,8 @@
 //!
 //! Prepare stores a batch's writes in one row, and Finish applies or discards them. All replicas must agree, so both
 //! depend only on replicated state, never on the leader's in-memory locks.
+//!
+//! Codes such as C7 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::Txn;
 use quorate_model_common::layout::malformed;

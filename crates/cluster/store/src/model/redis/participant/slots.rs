@@ -1,4 +1,6 @@
 //! The set of slots that a batch locks in a shard, and which requests conflict with it.
+//!
+//! Codes such as C10 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
 

@@ -2,6 +2,8 @@
 //!
 //! The worker sends a probe after announcing the subscription. Connections keep their order, so a worker that answers
 //! the probe has also seen the announcement.
+//!
+//! Codes such as E4 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, VecDeque};
 

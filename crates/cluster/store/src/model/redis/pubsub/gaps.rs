@@ -1,5 +1,7 @@
 //! Detects lost messages (E5). Each message names its shard's previous publishing entry. If the worker has not seen
 //! that entry, something is missing.
+//!
+//! Codes such as E5 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

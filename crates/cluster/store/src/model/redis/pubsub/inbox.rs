@@ -10,6 +10,8 @@
 //!    store.
 //! 3. The leader grants a lease afterwards, without having logged first that this store is overdue. Until then the
 //!    message is held back, along with all later ones.
+//!
+//! Codes such as E11 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, VecDeque};
 

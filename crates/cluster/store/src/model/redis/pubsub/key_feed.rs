@@ -2,6 +2,8 @@
 //!
 //! A worker's leaders report the keys that they change to every store that has recently asked in a probe. Reports are
 //! numbered for each receiver, so that it can detect a lost one: see `key_sources`.
+//!
+//! Codes such as E6 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,8 @@
 //!
 //! That happens when a report is lost, or a leader changes, disconnects or falls silent. Each method returns true in
 //! such a case, and the clients must then drop their whole caches.
+//!
+//! Codes such as E7 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

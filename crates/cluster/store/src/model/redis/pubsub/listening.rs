@@ -5,6 +5,8 @@
 //! reports how far each replica has applied and published. It travels after the messages and reports sent before it, so
 //! it reveals any that were lost. Echoes also confirm subscriptions and carry the leases that `inbox` needs. Without
 //! such clients no probes are sent.
+//!
+//! Codes such as E5 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{
     ChangedKeys, Echo, EntryMark, Feature, PeerMessage, Probe, PubSubMessage, Publication, Published,

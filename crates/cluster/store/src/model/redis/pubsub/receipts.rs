@@ -7,6 +7,8 @@
 //! One slow store must not stall all writers. A store that does not acknowledge in time becomes *overdue*, and is not
 //! waited for. Each shard records that in its log before it answers without the store, so that the store learns of it
 //! from whichever replica leads next.
+//!
+//! Codes such as E9 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
