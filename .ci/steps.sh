@@ -46,6 +46,16 @@ has_release() {
   return 1
 }
 
+# ignored_tests REASON: a line for each test that is ignored for a reason which begins so. With --bench no test runs.
+ignored_tests() { cargo test --workspace --locked --tests -- --bench | grep " ignored, $1"; }
+
+# run_ignored LINES: runs the tests that `ignored_tests` has listed.
+run_ignored() {
+  local names
+  mapfile -t names < <(cut -d' ' -f2 <<<"$1")
+  cargo test --workspace --locked --tests --no-fail-fast -- --ignored --exact "${names[@]}"
+}
+
 # debian PROGRAM[:PACKAGE]...
 debian() {
   local pair missing=() sudo=
