@@ -26,7 +26,7 @@ fn power_loss_leaves_a_prefix_of_the_batches_that_holds_every_synced_one() {
     };
     let seeds = match env("QUORATE_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..env("QUORATE_SEEDS").unwrap_or(quorate_testing::effort(100, 1000)),
+        None => 0..env("QUORATE_SEEDS").unwrap_or(quorate_testing::effort(150, 1000)),
     };
     let mut totals = Totals::default();
     for seed in seeds.clone() {
@@ -43,7 +43,7 @@ fn power_loss_leaves_a_prefix_of_the_batches_that_holds_every_synced_one() {
         }
     }
     println!("{} seeds: {totals:?}", seeds.end - seeds.start);
-    if seeds.end - seeds.start >= 100 {
+    if seeds.end - seeds.start >= 150 {
         // The run is worth nothing if it does not reach what it is about.
         assert!(totals.power_losses > 100 && totals.kills > 100 && totals.failed_syncs > 20);
         assert!(totals.failed_writes > 20 && totals.lost_in_open > 20 && totals.unsynced_lost > 20);
