@@ -26,6 +26,7 @@ fn elections(nodes: &[Node]) -> u64 {
 
 /// The links between the nodes carry about 30 MB a second, so a large value takes longer than an election timeout.
 #[test]
+#[ignore = "long"]
 fn large_values_cause_no_elections() {
     quorate_testing::turn::alone();
     let proxy = Proxy::new(1);

@@ -369,6 +369,7 @@ fn run(clients: usize, rest: Duration, calm: Duration, data_bytes: u64) {
 }
 
 #[test]
+#[ignore = "long"]
 fn groups_come_and_go_and_stores_are_replaced_under_load() {
     run(16, Duration::from_millis(10), Duration::from_secs(1), 16 << 20);
 }

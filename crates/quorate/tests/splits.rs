@@ -240,6 +240,7 @@ fn run(plan: &Plan) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_shard_is_split_and_moves_under_load() {
     run(&Plan {
         clients: 8,

@@ -2,6 +2,7 @@
 //! recovers by itself.
 
 use quorate_sim::{Options, Plan, Profile, World};
+use quorate_testing::effort;
 
 const SECOND: u64 = 1_000_000;
 const SHARD: usize = 1;
@@ -35,7 +36,7 @@ fn plan() -> Plan {
 /// its leadership within two election timeouts, and does not regain it while the disk is stalled.
 #[test]
 fn x_07_leadership_leaves_a_store_whose_disk_stalls() {
-    for seed in 0..10 {
+    for seed in 0..effort(2, 10) {
         let mut world = World::new(seed, plan(), None);
         world.run_until(4 * SECOND).unwrap();
         let timeout_us = plan().store.election_timeout_us();
@@ -77,7 +78,7 @@ fn x_08_a_store_that_is_nearly_full_leads_nothing_and_resumes_by_itself() {
     // What is left must hold what clients write until the log is collected, and one transaction may have 8 KiB.
     let mut plan = plan();
     plan.store.low_space_bytes = 400_000;
-    for seed in 0..10 {
+    for seed in 0..effort(2, 10) {
         let mut world = World::new(seed, plan.clone(), None);
         world.run_until(4 * SECOND).unwrap();
         let full = world
@@ -144,7 +145,7 @@ fn x_08_a_store_that_is_nearly_full_leads_nothing_and_resumes_by_itself() {
 /// A node whose engine makes nothing durable for 30 s reports a stall until that ends. No other node does.
 #[test]
 fn a_state_engine_that_stands_still_is_told_of() {
-    for seed in 0..4 {
+    for seed in 0..effort(1, 4) {
         let mut world = World::new(seed, plan(), None);
         world.run_until(4 * SECOND).unwrap();
         world.stall_disk(1, 45 * SECOND);

@@ -1,6 +1,7 @@
 //! Scripted faults under the random workload: basic properties, and regression tests for bugs that seeds have found.
 
 use quorate_sim::{Options, Plan, Profile, World};
+use quorate_testing::effort;
 
 /// Three nodes and one data shard without random faults.
 fn plan() -> Plan {
@@ -59,7 +60,7 @@ fn a_follower_stopped_while_the_log_is_compacted_past_it_comes_back_through_a_sn
 
 #[test]
 fn power_loss_everywhere_at_once_loses_nothing_that_was_acknowledged() {
-    for seed in 0..20 {
+    for seed in 0..effort(5, 20) {
         let mut world = World::new(seed, plan(), None);
         for round in 1..=5 {
             world.run_until(round * SECOND).unwrap();
@@ -99,7 +100,7 @@ fn a_confirmed_read_does_not_wait_for_a_later_write() {
 /// node could not start. Opening a store must make the engine durable first (P1).
 #[test]
 fn power_loss_after_a_kill_leaves_no_gap_between_engine_and_log() {
-    for seed in 0..20 {
+    for seed in 0..effort(5, 20) {
         let mut plan = plan();
         // Nothing becomes durable in time by itself.
         plan.disk.durable_us_max = 2 * SECOND;
@@ -123,7 +124,7 @@ fn power_loss_after_a_kill_leaves_no_gap_between_engine_and_log() {
 /// process must start its numbers at a different value.
 #[test]
 fn an_answer_to_an_earlier_process_is_not_taken_for_one_to_this() {
-    for seed in 0..20 {
+    for seed in 0..effort(5, 20) {
         let mut plan = plan();
         plan.load.clients = 8;
         plan.load.read_percent = 0;
@@ -132,7 +133,7 @@ fn an_answer_to_an_earlier_process_is_not_taken_for_one_to_this() {
         plan.down_us_max = 2_000;
         let mut world = World::new(seed, plan, None);
         world.run_until(2 * SECOND).unwrap();
-        for round in 0..20 {
+        for round in 0..effort(5, 20) {
             let now = world.now_us();
             let leader = world.leader_of(1).unwrap_or(0);
             world.crash((leader + 1 + round % 2) % 3);
@@ -148,7 +149,7 @@ fn an_answer_to_an_earlier_process_is_not_taken_for_one_to_this() {
 /// stale reads.
 #[test]
 fn a_follower_that_restarts_does_not_vote_while_a_lease_may_run() {
-    for seed in 0..20 {
+    for seed in 0..effort(5, 20) {
         let mut plan = plan();
         plan.store.spread_leaders = false;
         // Without writes the node that does not hear the leader has all entries and can win.
