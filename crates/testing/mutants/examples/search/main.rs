@@ -117,6 +117,19 @@ struct Found {
     seconds: f64,
 }
 
+/// The scenes of the suite `holds`.
+fn store_scenes() -> Vec<store::scene::Named> {
+    [
+        &store::holds::SCENES.concat()[..],
+        store::jobs::SCENES,
+        store::panics::SCENES,
+        store::fast_path::SCENES,
+        store::converting::SCENES,
+        store::waiting::SCENES,
+    ]
+    .concat()
+}
+
 /// Runs one seed of a suite; returns what it found wrong.
 fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
     let component = |run: &mut dyn FnMut()| {
@@ -134,17 +147,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
         }),
         "follower-scenes" => store::followers::run(seed),
         "health" => store::scene::run(store::health::SCENES, seed),
-        "holds" => {
-            let scenes = [
-                &store::holds::SCENES.concat()[..],
-                store::jobs::SCENES,
-                store::panics::SCENES,
-                store::fast_path::SCENES,
-                store::converting::SCENES,
-                store::waiting::SCENES,
-            ];
-            store::scene::run(&scenes.concat(), seed)
-        }
+        "holds" => store::scene::run(&store_scenes(), seed),
         "log" => component(&mut || {
             log_power_loss::run(seed);
         }),
@@ -225,8 +228,8 @@ fn seeds(options: &Options, suite: &str) -> u64 {
         "timing" => 3,
         "workers" => 5,
         "databases" | "zones" => 20,
-        "batches" => 64,
-        "holds" => 80,
+        "batches" => 2 * batches::all().len() as u64,
+        "holds" => store_scenes().len() as u64,
         "key-spaces" => 64,
         _ => 400,
     })

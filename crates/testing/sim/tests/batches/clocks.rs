@@ -201,13 +201,14 @@ fn a_wrong_clock_moves_only_the_time_of_those_who_use_its_shard(seed: u64) -> Pl
     Ok(())
 }
 
-/// The first answer takes longer than the clocks differ, so it cannot show that they do.
+/// The first answer takes longer than the clocks differ, so it cannot show that they do. It must still come
+/// within the lock request's timeout of 100 ms, or the batch begins again with a quick answer.
 fn a_slow_answer_does_not_hide_a_wrong_clock(seed: u64) -> Played {
-    let mut stage = stage_with(seed, (COORDINATOR, 100))?;
-    stage.check(B, "set b 1 px 200", "OK")?;
+    let mut stage = stage_with(seed, (COORDINATOR, 55))?;
+    stage.check(B, "set b 1 px 105", "OK")?;
     let hold = stage.detain(|passing| passing.to == B && asks(passing, LockSlots));
     let sent = stage.send(A, "multi; incr a; get b; exec");
-    stage.pass(130)?;
+    stage.pass(70)?;
     stage.deliver(hold);
     expect(&stage.reply(sent)?, "[1 1]")?;
     stage.end()

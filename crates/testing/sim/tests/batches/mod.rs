@@ -33,10 +33,8 @@ mod progress;
 mod quiet;
 mod stage;
 
-/// The entry point for mutation testing. Consecutive seeds cycle through all scenes.
-#[allow(dead_code, reason = "the search for mutants calls it")]
-pub(crate) fn run(seed: u64) -> Played {
-    let scenes = [
+pub(crate) fn all() -> Vec<fn(u64) -> Played> {
+    [
         holds::SCENES,
         decisions::SCENES,
         clients::SCENES,
@@ -47,7 +45,13 @@ pub(crate) fn run(seed: u64) -> Played {
         panics::SCENES,
         clocks::SCENES,
     ]
-    .concat();
+    .concat()
+}
+
+/// The entry point for mutation testing. Consecutive seeds cycle through all scenes.
+#[allow(dead_code, reason = "the search for mutants calls it")]
+pub(crate) fn run(seed: u64) -> Played {
+    let scenes = all();
     let count = scenes.len() as u64;
     scenes[(seed % count) as usize](1 + seed / count)
 }

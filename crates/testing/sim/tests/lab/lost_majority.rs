@@ -520,7 +520,7 @@ pub(crate) fn run(seed: u64, shape: Shape, seen: &Seen) -> Result<(), Violation>
         add(&seen.skipped, 1);
         return Ok(());
     }
-    // Those who knew the newest members may be lost.
+    // The replicas that knew the newest members may be lost.
     let outdated = versions
         .iter()
         .filter(|(shard, version)| known(shard) < **version);
