@@ -133,7 +133,7 @@ fn an_answer_to_an_earlier_process_is_not_taken_for_one_to_this() {
         plan.down_us_max = 2_000;
         let mut world = World::new(seed, plan, None);
         world.run_until(2 * SECOND).unwrap();
-        for round in 0..effort(5, 20) {
+        for round in 0..20 {
             let now = world.now_us();
             let leader = world.leader_of(1).unwrap_or(0);
             world.crash((leader + 1 + round % 2) % 3);
