@@ -132,8 +132,8 @@ fn rows_that_are_damaged_are_not_loaded() {
             assert!(machine.load(&rows).is_err(), "{row:?}: {wrong:?}");
         }
     }
-    let stranger = (Bytes::from_static(b"?"), Bytes::new());
-    let said = machine.load(&[stranger]).unwrap_err();
+    let unknown_row = (Bytes::from_static(b"?"), Bytes::new());
+    let said = machine.load(&[unknown_row]).unwrap_err();
     assert!(said.contains("unknown row \"?\""), "{said}");
 }
 

@@ -424,7 +424,7 @@ fn fuzz_nothing_runs_and_little_is_held_before_a_login() {
     );
     let mut seed = first;
     while seed < first + 3000 || began.elapsed().as_secs() < seconds {
-        let (mut random, mut stranger) = (
+        let (mut random, mut anonymous) = (
             Random(quorate_random::scatter(seed) | 1),
             Harness::new(admin.view.clone(), 3),
         );
@@ -445,18 +445,18 @@ fn fuzz_nothing_runs_and_little_is_held_before_a_login() {
                 .for_each(|byte| *byte = random.below(256) as u8);
             let (front, back) = bytes.split_at(random.below(bytes.len() + 1));
             for piece in [front, back] {
-                if stranger.session.wants_input(0) {
-                    stranger.send(piece);
+                if anonymous.session.wants_input(0) {
+                    anonymous.send(piece);
                 }
             }
-            assert!(stranger.session.held() < 300 << 10, "seed {seed}");
+            assert!(anonymous.session.held() < 300 << 10, "seed {seed}");
             assert!(
-                !stranger.session.is_logged_in()
-                    && stranger.take().is_empty()
-                    && stranger.node_commands.is_empty(),
+                !anonymous.session.is_logged_in()
+                    && anonymous.take().is_empty()
+                    && anonymous.node_commands.is_empty(),
                 "seed {seed}"
             );
-            let output = stranger.output();
+            let output = anonymous.output();
             assert!(
                 output
                     .lines()

@@ -156,11 +156,11 @@ fn refusals_are_counted_and_told_and_no_secret_is() {
     let mut admin = connect(node.client, None).unwrap();
     change(&mut admin, "ACL SETUSER app on >hush-of-app ~a +@string");
     change(&mut admin, "FLUSHALL");
-    let mut stranger = cluster.client(0);
-    assert_has(error(&mut stranger, "AUTH hush-misplaced app"), "WRONGPASS");
+    let mut anonymous = cluster.client(0);
+    assert_has(error(&mut anonymous, "AUTH hush-misplaced app"), "WRONGPASS");
     for guess in 0..10 {
         assert_has(
-            error(&mut stranger, &format!("AUTH app hush-{guess}")),
+            error(&mut anonymous, &format!("AUTH app hush-{guess}")),
             "WRONGPASS",
         );
     }
