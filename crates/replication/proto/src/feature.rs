@@ -11,7 +11,7 @@ pub const CLUSTER_VERSION_MIN: u16 = 1;
 
 /// The newest cluster version that this build supports. It is also its newest peer protocol version, which is how other
 /// nodes learn what it supports.
-pub const CLUSTER_VERSION_MAX: u16 = 12;
+pub const CLUSTER_VERSION_MAX: u16 = 13;
 
 /// A feature that requires a minimum cluster version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -81,6 +81,13 @@ pub enum Feature {
     ShardClocks,
     /// Subscribers get messages in the order in which their commands took effect, whichever shards publish them.
     MessageOrder,
+    /// Transactions on ordered keys have what today's clients of TiKV expect: readers push a lock's commit timestamp,
+    /// a rollback needs no keys, writes carry assertions, and a graph of waits finds deadlocks.
+    TikvTransactions,
+    /// Commands behave as in Redis 8 where that differs from Redis 7.0, and have its newer options.
+    Redis8Behavior,
+    /// All nodes name the same master to clients of Sentinel.
+    SentinelMaster,
 }
 
 impl Feature {
@@ -122,6 +129,7 @@ impl Feature {
             | Feature::Relays
             | Feature::ShardClocks
             | Feature::MessageOrder => 12,
+            Feature::TikvTransactions | Feature::Redis8Behavior | Feature::SentinelMaster => 13,
         }
     }
 }
