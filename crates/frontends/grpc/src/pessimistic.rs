@@ -111,6 +111,7 @@ async fn deadlock(
         deadlock: Some(pb::Deadlock {
             lock_ts: older.lock_version,
             lock_key: older.key.clone(),
+            ..Default::default()
         }),
         ..Default::default()
     })

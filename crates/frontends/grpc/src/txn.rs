@@ -26,7 +26,7 @@ pub(crate) async fn get(session: &Session, request: pb::GetRequest) -> Result<pb
         error,
         value,
         not_found,
-        region_error: None,
+        ..Default::default()
     })
 }
 

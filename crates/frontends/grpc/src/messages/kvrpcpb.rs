@@ -1,5 +1,11 @@
 // Generated from kvrpcpb.proto by scripts/grpc-messages.
 
+pub(crate) mod IsolationLevel {
+    pub(crate) const SI: i32 = 0;
+    pub(crate) const RC: i32 = 1;
+    pub(crate) const RCCheckTS: i32 = 2;
+}
+
 pub(crate) mod APIVersion {
     pub(crate) const V1: i32 = 0;
     pub(crate) const V1TTL: i32 = 1;
@@ -14,12 +20,20 @@ pub(crate) mod Op {
     pub(crate) const Insert: i32 = 4;
     pub(crate) const PessimisticLock: i32 = 5;
     pub(crate) const CheckNotExists: i32 = 6;
+    pub(crate) const SharedLock: i32 = 7;
+    pub(crate) const SharedPessimisticLock: i32 = 8;
 }
 
 pub(crate) mod Assertion {
     pub(crate) const None: i32 = 0;
     pub(crate) const Exist: i32 = 1;
     pub(crate) const NotExist: i32 = 2;
+}
+
+pub(crate) mod AssertionLevel {
+    pub(crate) const Off: i32 = 0;
+    pub(crate) const Fast: i32 = 1;
+    pub(crate) const Strict: i32 = 2;
 }
 
 pub(crate) mod PessimisticAction {
@@ -32,6 +46,7 @@ pub(crate) mod Action {
     pub(crate) const NoAction: i32 = 0;
     pub(crate) const TTLExpireRollback: i32 = 1;
     pub(crate) const LockNotExistRollback: i32 = 2;
+    pub(crate) const MinCommitTSPushed: i32 = 3;
     pub(crate) const TTLExpirePessimisticRollback: i32 = 4;
     pub(crate) const LockNotExistDoNothing: i32 = 5;
 }
@@ -50,16 +65,22 @@ pub(crate) struct Context {
     pub(crate) region_epoch: Option<super::metapb::RegionEpoch>,
     #[prost(message, tag = "3")]
     pub(crate) peer: Option<super::metapb::Peer>,
+    #[prost(int32, tag = "7")]
+    pub(crate) isolation_level: i32,
     #[prost(bool, tag = "12")]
     pub(crate) replica_read: bool,
     #[prost(uint64, repeated, tag = "13")]
     pub(crate) resolved_locks: Vec<u64>,
+    #[prost(uint64, tag = "14")]
+    pub(crate) max_execution_duration_ms: u64,
     #[prost(bool, tag = "17")]
     pub(crate) stale_read: bool,
     #[prost(int32, tag = "21")]
     pub(crate) api_version: i32,
     #[prost(uint64, repeated, tag = "22")]
     pub(crate) committed_locks: Vec<u64>,
+    #[prost(uint64, tag = "35")]
+    pub(crate) cluster_id: u64,
 }
 
 #[derive(prost::Message)]
@@ -307,6 +328,8 @@ pub(crate) struct RawCASRequest {
     pub(crate) cf: String,
     #[prost(uint64, tag = "7")]
     pub(crate) ttl: u64,
+    #[prost(bool, tag = "8")]
+    pub(crate) delete: bool,
 }
 
 #[derive(prost::Message)]
@@ -339,8 +362,12 @@ pub(crate) struct KeyError {
     pub(crate) already_exist: Option<AlreadyExist>,
     #[prost(message, tag = "6")]
     pub(crate) deadlock: Option<Deadlock>,
+    #[prost(message, tag = "7")]
+    pub(crate) commit_ts_expired: Option<CommitTsExpired>,
     #[prost(message, tag = "8")]
     pub(crate) txn_not_found: Option<TxnNotFound>,
+    #[prost(message, tag = "10")]
+    pub(crate) assertion_failed: Option<AssertionFailed>,
     #[prost(message, tag = "11")]
     pub(crate) primary_mismatch: Option<PrimaryMismatch>,
 }
@@ -352,6 +379,53 @@ pub(crate) struct Deadlock {
     pub(crate) lock_ts: u64,
     #[prost(bytes = "bytes", tag = "2")]
     pub(crate) lock_key: bytes::Bytes,
+    #[prost(uint64, tag = "3")]
+    pub(crate) deadlock_key_hash: u64,
+    #[prost(message, repeated, tag = "4")]
+    pub(crate) wait_chain: Vec<WaitForEntry>,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub(crate) deadlock_key: bytes::Bytes,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct WaitForEntry {
+    #[prost(uint64, tag = "1")]
+    pub(crate) txn: u64,
+    #[prost(uint64, tag = "2")]
+    pub(crate) wait_for_txn: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) key_hash: u64,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub(crate) key: bytes::Bytes,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct CommitTsExpired {
+    #[prost(uint64, tag = "1")]
+    pub(crate) start_ts: u64,
+    #[prost(uint64, tag = "2")]
+    pub(crate) attempted_commit_ts: u64,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub(crate) key: bytes::Bytes,
+    #[prost(uint64, tag = "4")]
+    pub(crate) min_commit_ts: u64,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct AssertionFailed {
+    #[prost(uint64, tag = "1")]
+    pub(crate) start_ts: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(crate) key: bytes::Bytes,
+    #[prost(int32, tag = "3")]
+    pub(crate) assertion: i32,
+    #[prost(uint64, tag = "4")]
+    pub(crate) existing_start_ts: u64,
+    #[prost(uint64, tag = "5")]
+    pub(crate) existing_commit_ts: u64,
 }
 
 #[derive(prost::Message)]
@@ -431,6 +505,8 @@ pub(crate) struct GetRequest {
     pub(crate) key: bytes::Bytes,
     #[prost(uint64, tag = "3")]
     pub(crate) version: u64,
+    #[prost(bool, tag = "4")]
+    pub(crate) need_commit_ts: bool,
 }
 
 #[derive(prost::Message)]
@@ -444,6 +520,8 @@ pub(crate) struct GetResponse {
     pub(crate) value: bytes::Bytes,
     #[prost(bool, tag = "4")]
     pub(crate) not_found: bool,
+    #[prost(uint64, tag = "7")]
+    pub(crate) commit_ts: u64,
 }
 
 #[derive(prost::Message)]
@@ -455,6 +533,8 @@ pub(crate) struct BatchGetRequest {
     pub(crate) keys: Vec<bytes::Bytes>,
     #[prost(uint64, tag = "3")]
     pub(crate) version: u64,
+    #[prost(bool, tag = "4")]
+    pub(crate) need_commit_ts: bool,
 }
 
 #[derive(prost::Message)]
@@ -483,6 +563,8 @@ pub(crate) struct ScanRequest {
     pub(crate) reverse: bool,
     #[prost(bytes = "bytes", tag = "7")]
     pub(crate) end_key: bytes::Bytes,
+    #[prost(uint32, tag = "8")]
+    pub(crate) sample_step: u32,
 }
 
 #[derive(prost::Message)]
@@ -509,6 +591,8 @@ pub(crate) struct PrewriteRequest {
     pub(crate) lock_ttl: u64,
     #[prost(int32, repeated, tag = "7")]
     pub(crate) pessimistic_actions: Vec<i32>,
+    #[prost(uint64, tag = "8")]
+    pub(crate) txn_size: u64,
     #[prost(uint64, tag = "9")]
     pub(crate) for_update_ts: u64,
     #[prost(uint64, tag = "10")]
@@ -517,6 +601,8 @@ pub(crate) struct PrewriteRequest {
     pub(crate) use_async_commit: bool,
     #[prost(bool, tag = "13")]
     pub(crate) try_one_pc: bool,
+    #[prost(int32, tag = "15")]
+    pub(crate) assertion_level: i32,
 }
 
 #[derive(prost::Message)]
@@ -710,6 +796,8 @@ pub(crate) struct PessimisticLockRequest {
     pub(crate) wait_timeout: i64,
     #[prost(bool, tag = "10")]
     pub(crate) return_values: bool,
+    #[prost(uint64, tag = "11")]
+    pub(crate) min_commit_ts: u64,
     #[prost(bool, tag = "12")]
     pub(crate) check_existence: bool,
     #[prost(bool, tag = "13")]
@@ -797,4 +885,132 @@ pub(crate) struct DeleteRangeResponse {
     pub(crate) region_error: Option<Box<super::errorpb::Error>>,
     #[prost(string, tag = "2")]
     pub(crate) error: String,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct UnsafeDestroyRangeRequest {
+    #[prost(message, tag = "1")]
+    pub(crate) context: Option<Context>,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(crate) start_key: bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub(crate) end_key: bytes::Bytes,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct UnsafeDestroyRangeResponse {
+    #[prost(message, tag = "1")]
+    pub(crate) region_error: Option<Box<super::errorpb::Error>>,
+    #[prost(string, tag = "2")]
+    pub(crate) error: String,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct SplitRegionRequest {
+    #[prost(message, tag = "1")]
+    pub(crate) context: Option<Context>,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(crate) split_key: bytes::Bytes,
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub(crate) split_keys: Vec<bytes::Bytes>,
+    #[prost(bool, tag = "4")]
+    pub(crate) is_raw_kv: bool,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct SplitRegionResponse {
+    #[prost(message, tag = "1")]
+    pub(crate) region_error: Option<Box<super::errorpb::Error>>,
+    #[prost(message, tag = "2")]
+    pub(crate) left: Option<super::metapb::Region>,
+    #[prost(message, tag = "3")]
+    pub(crate) right: Option<super::metapb::Region>,
+    #[prost(message, repeated, tag = "4")]
+    pub(crate) regions: Vec<super::metapb::Region>,
+    #[prost(message, repeated, tag = "100")]
+    pub(crate) errors: Vec<KeyError>,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct RawGetKeyTTLRequest {
+    #[prost(message, tag = "1")]
+    pub(crate) context: Option<Context>,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct RawGetKeyTTLResponse {
+    #[prost(message, tag = "1")]
+    pub(crate) region_error: Option<Box<super::errorpb::Error>>,
+    #[prost(string, tag = "2")]
+    pub(crate) error: String,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct RawChecksumRequest {
+    #[prost(message, tag = "1")]
+    pub(crate) context: Option<Context>,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct RawChecksumResponse {
+    #[prost(message, tag = "1")]
+    pub(crate) region_error: Option<Box<super::errorpb::Error>>,
+    #[prost(string, tag = "2")]
+    pub(crate) error: String,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct FlushRequest {
+    #[prost(message, tag = "1")]
+    pub(crate) context: Option<Context>,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct FlushResponse {
+    #[prost(message, tag = "1")]
+    pub(crate) region_error: Option<Box<super::errorpb::Error>>,
+    #[prost(message, repeated, tag = "2")]
+    pub(crate) errors: Vec<KeyError>,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct BufferBatchGetRequest {
+    #[prost(message, tag = "1")]
+    pub(crate) context: Option<Context>,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct BufferBatchGetResponse {
+    #[prost(message, tag = "1")]
+    pub(crate) region_error: Option<Box<super::errorpb::Error>>,
+    #[prost(message, tag = "2")]
+    pub(crate) error: Option<Box<KeyError>>,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct CheckSecondaryLocksRequest {
+    #[prost(message, tag = "1")]
+    pub(crate) context: Option<Context>,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct CheckSecondaryLocksResponse {
+    #[prost(message, tag = "1")]
+    pub(crate) region_error: Option<Box<super::errorpb::Error>>,
+    #[prost(message, tag = "2")]
+    pub(crate) error: Option<Box<KeyError>>,
 }
