@@ -53,11 +53,11 @@ pub async fn serve(socket: Box<dyn Socket>, space: KeySpace, node: Box<dyn Node>
     let Ok(Ok(mut connection)) = timeout(LOGIN_TIMEOUT, handshake).await else {
         return;
     };
-    let session = Arc::new(Session::new(node, space, Budget::new(memory)));
+    let session = Session::new(node, space, Budget::new(memory));
     let pings = connection.ping_pong().expect("nobody else takes the pings");
     let calls = async {
         while let Some(Ok((request, respond))) = connection.accept().await {
-            let session = Arc::clone(&session);
+            let session = session.for_call(request.headers());
             tokio::spawn(async move {
                 let mut outbox = Outbox::new(respond, Arc::clone(&session.budget));
                 if let Err(status) = call(&session, request, &mut outbox).await {

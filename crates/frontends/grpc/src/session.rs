@@ -1,10 +1,12 @@
-//! What the calls of one connection share.
+//! What a call knows of its client and its node.
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
+use http::HeaderMap;
+use http::header::USER_AGENT;
 use quorate_api::ordered::Call;
 use quorate_api::{Done, Outcome};
 use quorate_proto::{Answer, KeySpace};
@@ -32,22 +34,42 @@ pub trait Node: Send + Sync {
     fn is_encrypted(&self) -> bool;
 }
 
+/// A connection's state. Each call has a copy, with what the call's headers say.
+#[derive(Clone)]
 pub(crate) struct Session {
-    pub(crate) node: Box<dyn Node>,
+    pub(crate) node: Arc<dyn Node>,
     /// The key space of the port that the client connected to.
     pub(crate) space: KeySpace,
     pub(crate) budget: Arc<Budget>,
-    is_admitted: AtomicBool,
+    /// The client cannot reach the store that its request names, and asks this one to pass the request on.
+    pub(crate) is_forwarded: bool,
+    /// The client is TiKV's Rust client, or the Python client that wraps it.
+    pub(crate) is_rust_client: bool,
+    is_admitted: Arc<AtomicBool>,
 }
 
 impl Session {
     pub(crate) fn new(node: Box<dyn Node>, space: KeySpace, budget: Arc<Budget>) -> Self {
         Self {
-            node,
+            node: node.into(),
             space,
             budget,
-            is_admitted: AtomicBool::new(false),
+            is_forwarded: false,
+            is_rust_client: false,
+            is_admitted: Arc::default(),
         }
+    }
+
+    /// The session of a call that has these headers.
+    pub(crate) fn for_call(&self, headers: &HeaderMap) -> Arc<Self> {
+        let agent = headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok());
+        Arc::new(Self {
+            is_forwarded: headers
+                .get("tikv-forwarded-host")
+                .is_some_and(|host| !host.is_empty()),
+            is_rust_client: agent.is_some_and(|agent| agent.contains("tonic/")),
+            ..self.clone()
+        })
     }
 
     /// Checks the login once per connection, so that unauthenticated clients cannot send messages. It grants nothing:
