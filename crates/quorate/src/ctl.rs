@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use quorate_request::KeySpace;
+use quorate_server::escaped_key;
 use serde_json::json;
 
 use crate::cli::Failure;
@@ -164,9 +165,10 @@ enum Command {
         /// Ordered key space of --key: raw or txn
         #[arg(long, value_name = "NAME", requires = "key", conflicts_with = "shard")]
         key_space: Option<KeySpace>,
-        /// Split the ordered shard that has this key, so that the new shard begins with it
+        /// Split the ordered shard that has this key, so that the new shard begins with it; \x80 stands for a byte
         #[arg(long, requires = "key_space", conflicts_with_all = ["shard", "slot"])]
-        key: Option<String>,
+        #[arg(value_parser = |text: &str| escaped_key::parse(text).map(Vec::into_boxed_slice))]
+        key: Option<Box<[u8]>>,
         /// First slot of the new shard [default: the slot that halves the data]
         #[arg(long)]
         slot: Option<u16>,

@@ -23,12 +23,13 @@ fn operators_split_and_move_regions_and_redis_sees_none() {
     let mut cluster = Cluster::start(2, &["--replicas", "1", "--schedule", "off", "--workers", "2"]);
     cluster.wait_ready();
     until("raw is split", || {
-        ctl(&cluster, 1, "split --key-space raw --key é").0 == Some(0)
+        ctl(&cluster, 1, "split --key-space raw --key \\xc3\\xa9").0 == Some(0)
     });
     let split = |body: Value| http(&cluster.nodes[0], "POST", "/v1/split", &body.to_string()).0;
     until("txn is split", || {
         split(json!({"key_space": "txn", "key": "m"})) == 200
     });
+    assert_eq!(split(json!({"key_space": "txn", "key": r"\q"})), 400);
     assert_eq!(split(json!({"key_space": "other", "key": "m"})), 400);
     let (code, _, why) = ctl(
         &cluster,

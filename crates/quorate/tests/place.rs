@@ -55,9 +55,15 @@ fn groups_come_and_go_by_ctl() {
     assert_eq!(config["shards"].as_array().unwrap().len(), 8);
     let first = json!({"shard": 1, "first-slot": 0, "last-slot": 2047, "group": 1});
     assert_eq!(config["shards"][0], first);
+    let address = cluster.nodes[2].client.to_string();
+    assert_eq!(ctl_json(&cluster, "query")["addresses"]["3"], address);
+    assert!(ctl_text(&cluster, "query --wide").contains(&format!(",{address}\n")));
     assert!(ctl_text(&cluster, "config 0").starts_with("config 0\n\nno groups\n"));
     for (words, why) in [
-        ("join 2=3", "it can be in one only; store 3 is in group 1"),
+        (
+            "join 2=3",
+            "it can be in one only; store 3 is in group 1: `quorate ctl group remove 1 3`",
+        ),
         ("join 2=9", "no id of this cluster; store 9 never registered"),
         ("join 1=1", "; group 1 has stores 1, 2, 3"),
         ("leave 1", "the last group cannot leave"),

@@ -88,7 +88,10 @@ impl Listed<'_> {
                 .is_some_and(|stores| stores.contains(&store.into()))
         };
         if let Some(row) = self.list("groups").find(holds) {
-            return (row["group"] != into).then(|| format!("store {store} is in group {}", row["group"]));
+            let group = &row["group"];
+            return (*group != into).then(|| {
+                format!("store {store} is in group {group}: `quorate ctl group remove {group} {store}` takes it out")
+            });
         }
         match self.stores.iter().find(|row| row["store"] == store) {
             None => Some(format!("store {store} never registered")),
@@ -131,13 +134,17 @@ mod tests {
         for (words, wanted) in [
             (
                 "JOIN 2=3,4 3=1,5,9",
-                "group 2 has stores 3; store 1 is in group 1; store 5 was removed; store 9 never registered",
+                "group 2 has stores 3; store 1 is in group 1: `quorate ctl group remove 1 1` takes it out; \
+                 store 5 was removed; store 9 never registered",
             ),
             ("JOIN 3=4", ""),
             ("LEAVE 1 8", "there is no group 8, only 1, 2"),
             ("MOVE 9 8", "there is no shard 9; there is no group 8, only 1, 2"),
             ("MOVE 7 2", ""),
-            ("GROUP 2 ADD 1 3 4", "store 1 is in group 1"),
+            (
+                "GROUP 2 ADD 1 3 4",
+                "store 1 is in group 1: `quorate ctl group remove 1 1` takes it out",
+            ),
             ("GROUP 9 REMOVE 1", "there is no group 9, only 1, 2"),
             ("REBALANCE", ""),
         ] {

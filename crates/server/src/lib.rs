@@ -33,6 +33,7 @@
 //! | `rates` | recent throughput and latencies |
 //! | `zones` | how many shards the loss of each zone would stop |
 //! | `process` | the memory, processor time and open files of the process |
+//! | [`escaped_key`] | reads an ordered key as the list of shards prints it |
 //! | [`explain`] | explains why a placement change was refused |
 //! | [`json`] | converts lists in RESP replies to JSON, for tools |
 //! | `certificates`, `exposure` | reloads certificates when they change; warns of insecure settings |
@@ -43,6 +44,7 @@
 
 pub mod agreement;
 pub mod config;
+pub mod escaped_key;
 pub mod explain;
 pub mod json;
 pub mod metrics;

@@ -20,6 +20,7 @@ use crate::kv::{Effect, Target, unexpected};
 pub(super) enum Place {
     /// Show the stores of each group, and the group of each shard
     #[command(
+        visible_alias = "query",
         after_help = "This is the wanted state. Each change makes a new config with the next number. `quorate ctl moves` \
                       lists the shards that are not there yet."
     )]
@@ -237,13 +238,18 @@ fn planned(reply: &Reply, format: Format) -> Result<(), Failure> {
 }
 
 fn config(target: &Target, num: Option<u64>, format: Format) -> Result<(), Failure> {
-    let config = rows::config(target, num)?;
+    let mut config = rows::config(target, num)?;
     let found = config.number("config").unwrap_or_default();
     // Scripts may ask for the newest by a high number, so this is no error.
     if let Some(num) = num.filter(|num| *num != found) {
         eprintln!("quorate: there is no config {num}; the newest is {found}");
     }
+    let addresses = match format {
+        Format::Short => Row::new(),
+        Format::Wide | Format::Json => addresses(target),
+    };
     if format == Format::Json {
+        config.insert("addresses".to_owned(), addresses.into());
         println!("{:#}", Value::Object(config));
         return Ok(());
     }
@@ -251,11 +257,18 @@ fn config(target: &Target, num: Option<u64>, format: Format) -> Result<(), Failu
     let number = |row: &Row, name: &'static str| (name, cell(row.number(name)));
     let groups = config.rows("groups").into_iter();
     let groups = groups.map(|row| {
-        vec![
+        let stores = row.numbers("stores");
+        let mut line = vec![
             number(row, "group"),
             number(row, "shards"),
-            ("stores", list(&row.numbers("stores"))),
-        ]
+            ("stores", list(&stores)),
+        ];
+        if format == Format::Wide {
+            let address = |store: &u64| addresses.get(&store.to_string()).and_then(Value::as_str);
+            let listed = Vec::from_iter(stores.iter().map(|store| address(store).unwrap_or("-")));
+            line.push(("addresses", listed.join(",")));
+        }
+        line
     });
     let shards = config.rows("shards").into_iter();
     let shards = shards.map(|row| vec![number(row, "shard"), slots_cell(row), number(row, "group")]);
@@ -269,6 +282,13 @@ fn config(target: &Target, num: Option<u64>, format: Format) -> Result<(), Failu
         }
     }
     Ok(())
+}
+
+/// The stores' addresses for clients, by id. Empty if the user may see the config but not the stores.
+fn addresses(target: &Target) -> Row {
+    let stores = rows(target, &["REGISTRY"]).unwrap_or_default();
+    let address = |store: &Row| Some((store.number("store")?.to_string(), store.text("client").into()));
+    stores.iter().filter_map(address).collect()
 }
 
 fn group_and_stores(text: &str) -> Result<(u64, Vec<StoreName>), String> {

@@ -139,20 +139,20 @@ pub(super) fn behind(shard: &Row, absent: &BTreeSet<u64>) -> BTreeSet<u64> {
 }
 
 /// Sends `QUORATE` with these words.
-pub(super) fn send(target: &Target, effect: Effect, words: &[impl AsRef<str>]) -> Result<Reply, Failure> {
+pub(super) fn send(target: &Target, effect: Effect, words: &[impl AsRef<[u8]>]) -> Result<Reply, Failure> {
     let mut command: Vec<&[u8]> = vec![b"QUORATE"];
-    command.extend(words.iter().map(|word| word.as_ref().as_bytes()));
+    command.extend(words.iter().map(AsRef::as_ref));
     ask(target, effect, &command)
 }
 
-pub(super) fn request(target: &Target, words: &[impl AsRef<str>]) -> Result<(), Failure> {
+pub(super) fn request(target: &Target, words: &[impl AsRef<[u8]>]) -> Result<(), Failure> {
     match send(target, Effect::Write, words)? {
         Reply::Simple(_) => Ok(()),
         other => Err(unexpected(&other)),
     }
 }
 
-pub(super) fn rows(target: &Target, words: &[impl AsRef<str>]) -> Result<Vec<Row>, Failure> {
+pub(super) fn rows(target: &Target, words: &[impl AsRef<[u8]>]) -> Result<Vec<Row>, Failure> {
     let reply = send(target, Effect::Read, words)?;
     json::rows(&reply).ok_or_else(|| unexpected(&reply))
 }

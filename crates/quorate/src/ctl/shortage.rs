@@ -25,7 +25,7 @@ pub(super) struct Yes {
 #[derive(Clone, Debug)]
 pub(super) struct Capacity {
     /// The wanted number of replicas of each shard.
-    replicas: usize,
+    pub(super) replicas: usize,
     /// The stores of each group.
     groups: BTreeMap<u64, BTreeSet<u64>>,
     /// The group that each shard belongs to.

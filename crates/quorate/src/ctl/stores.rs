@@ -1,8 +1,10 @@
 //! `ctl stores`: lists the stores and their health.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::rows::{self, Fields as _, Listing, Row, as_registered, print_json, rows};
-use super::shortage;
-use super::table::{self, Format, Line, cell, remarks, size, time};
+use super::shortage::{self, Capacity};
+use super::table::{self, Format, Line, cell, counted, remarks, size, time};
 use super::zones::zone_of;
 use crate::cli::Failure;
 use crate::kv::Target;
@@ -22,11 +24,51 @@ pub(super) fn print_all(target: &Target, format: Format) -> Result<(), Failure> 
         .then(|| rows::config(target, None).ok())
         .flatten();
     let stores = rows::with_unregistered(target, stores);
+    let waiting = config.as_ref().map(|config| ungrouped(&stores, config));
     print!("{}", text(stores, &config.unwrap_or_default(), format));
+    if let Some(waiting) = waiting.filter(|waiting| !waiting.is_empty())
+        && let Some(capacity) = Capacity::ask(target)
+    {
+        for note in waiting_notes(&waiting, capacity.replicas) {
+            eprintln!("quorate: {note}");
+        }
+    }
     if is_of_controller && let Some(lacking) = shortage::current(target) {
         eprintln!("quorate: {lacking}");
     }
     Ok(())
+}
+
+/// How many stores were started with `--group` for each group that does not exist.
+fn ungrouped(stores: &[Row], config: &Row) -> BTreeMap<u64, usize> {
+    let groups = config.rows("groups");
+    let grouped = BTreeSet::from_iter(groups.iter().flat_map(|group| group.numbers("stores")));
+    let named_group = |store: &Row| -> Option<u64> {
+        let mut labels = store.texts("labels").into_iter();
+        labels.find_map(|label| label.strip_prefix("quorate/group=")?.parse().ok())
+    };
+    let mut waiting = BTreeMap::new();
+    for store in stores.iter().filter(|store| store.text("service") == "active") {
+        if let (Some(id), Some(group)) = (store.number("store"), named_group(store))
+            && !grouped.contains(&id)
+            && groups.iter().all(|row| row.number("group") != Some(group))
+        {
+            *waiting.entry(group).or_default() += 1;
+        }
+    }
+    waiting
+}
+
+/// A group forms when as many stores name it as a shard has replicas. One that has as many was dissolved by hand.
+fn waiting_notes(waiting: &BTreeMap<u64, usize>, replicas: usize) -> Vec<String> {
+    let note = |(group, count): (&u64, &usize)| {
+        let missing = replicas.checked_sub(*count).filter(|missing| *missing > 0)?;
+        let more = counted(missing, "more store", "more stores");
+        Some(format!(
+            "group {group} waits for {more} with `--group {group}`; until then its stores hold no shards"
+        ))
+    };
+    waiting.iter().filter_map(note).collect()
 }
 
 /// Prints all that is known of one store, a field a line.
@@ -149,6 +191,19 @@ mod tests {
              4      up     s4:7001        9       3      1.50 KiB  60.00 GiB  in no group\n"
         );
         assert!(text(stores(), &config, Format::Wide).contains("\n3      removed"));
+    }
+
+    #[test]
+    fn a_group_that_lacks_stores_says_how_many() {
+        let named = [(1, 1), (2, 2), (3, 1), (4, 2), (5, 2), (6, 3), (7, 3), (8, 3)];
+        let stores = named.map(|(store, group)| {
+            row(json!({"store": store, "service": "active", "labels": [format!("quorate/group={group}")]}))
+        });
+        let config = row(json!({"groups": [{"group": 1, "stores": [1, 2]}]}));
+        assert_eq!(
+            waiting_notes(&ungrouped(&stores, &config), 3),
+            ["group 2 waits for 1 more store with `--group 2`; until then its stores hold no shards"]
+        );
     }
 
     #[test]

@@ -173,6 +173,8 @@ impl Shell<'_> {
             ["help" | "?", ref topic @ ..] => {
                 print!("{}", help::text(&topic.join(" ")).map_err(Failure::new)?)
             }
+            // As on the command line, where `put` is an alias of `set`.
+            ["put", ..] => return self.command(&[&[b"SET".as_slice()], &words[1..]].concat()),
             ["hello", "3", ..] => {
                 return Err(Failure::new(
                     "the shell speaks RESP2 only; `redis-cli -3` speaks RESP3",

@@ -23,6 +23,13 @@ fn node(args: &[&str]) -> Cluster {
 }
 
 #[test]
+fn put_stands_for_set() {
+    let cluster = node(&[]);
+    let ran = Ran::of(&mut at(cluster.nodes[0].client, "shell"), b"put a 1\nget a\n");
+    assert_eq!(ran.out, b"OK\n1\n");
+}
+
+#[test]
 #[ignore = "needs redis-cli"]
 fn replies_look_as_in_redis_cli() {
     let cluster = node(&[]);

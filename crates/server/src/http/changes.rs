@@ -277,7 +277,8 @@ impl Change {
             "split" if read::<Value>(body, verb)?.get("key_space").is_some() => {
                 let of: SplitAt = read(body, verb)?;
                 let space = of.key_space.parse::<KeySpace>().map_err(ApiError::request)?;
-                Change::Plain(Request::SplitAt(space, of.key.into_bytes()))
+                let key = crate::escaped_key::parse(&of.key).map_err(ApiError::request)?;
+                Change::Plain(Request::SplitAt(space, key))
             }
             "split" => Change::Split(read(body, verb)?),
             "recover" => match read::<Recover>(body, verb)? {
