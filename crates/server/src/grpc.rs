@@ -14,12 +14,13 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use quorate_api::ordered::Call;
-use quorate_api::{Outcome, Request};
-use quorate_grpc::{Ending, Map, Node, Pending, Socket};
+use quorate_api::{Audit, Outcome, Request, who};
+use quorate_grpc::{Ending, Map, Node, Pending, Socket, Unknown};
 use quorate_proto::KeySpace;
+use quorate_resp::Diagnosis;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, oneshot, watch};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 pub(crate) use self::map::MapKeeper;
@@ -27,15 +28,17 @@ pub(crate) use self::metrics::Metrics;
 use crate::calls::{CallSender, Caller, Dispatcher, Proof};
 use crate::certificates::Certificates;
 use crate::config::ServerConfig;
-use crate::descriptors;
 use crate::run::RunError;
 use crate::status::Shared;
+use crate::{clock, descriptors};
 
 /// The most open connections. They also never take more than a sixteenth of the open file limit.
 const CONNECTIONS_MAX: usize = 2048;
 /// The most typed calls in progress. Further calls wait.
 const UNDER_WAY_MAX: usize = 512;
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+/// After the workers have ended, how long a thread may take to send their last answers.
+const LAST_WRITES_MAX: Duration = Duration::from_millis(100);
 
 /// The gRPC threads, each with a sender that keeps it running. Dropping this stops them.
 pub(crate) struct Threads(Vec<(oneshot::Sender<()>, JoinHandle<()>)>);
@@ -56,6 +59,7 @@ struct Server {
     map: watch::Receiver<Arc<Map>>,
     shared: Arc<Shared>,
     certificates: Arc<Certificates>,
+    diagnosis: Arc<Diagnosis>,
     serves_plain: bool,
     permits: Semaphore,
 }
@@ -67,6 +71,7 @@ pub(crate) fn spawn(
     keeper: &MapKeeper,
     shared: &Arc<Shared>,
     certificates: &Arc<Certificates>,
+    diagnosis: &Arc<Diagnosis>,
 ) -> Result<Threads, RunError> {
     // The store gives a large write up to twice its timeout.
     let wait_max = Duration::from_millis(2 * u64::from(config.request_timeout_ms) + 1000);
@@ -75,6 +80,7 @@ pub(crate) fn spawn(
         map: keeper.subscribe(),
         shared: Arc::clone(shared),
         certificates: Arc::clone(certificates),
+        diagnosis: Arc::clone(diagnosis),
         serves_plain: config.security.serves_plain(),
         permits: Semaphore::new(descriptors::share(CONNECTIONS_MAX, 16)),
     });
@@ -108,16 +114,32 @@ fn start_thread(
             TcpListener::from_std(listener.try_clone()?)?,
         ));
     }
-    let (running, stopped) = oneshot::channel();
+    let (shared, (running, stopped)) = (Arc::clone(&server.shared), oneshot::channel());
     let thread = std::thread::Builder::new().name("grpc".into()).spawn(move || {
-        let _ = runtime.block_on(stopped);
+        runtime.block_on(async {
+            let _ = stopped.await;
+            if shared.grpc.connections_open.load(Relaxed) > 0 {
+                sleep(LAST_WRITES_MAX).await;
+            }
+        });
     })?;
     Ok((running, thread))
 }
 
+impl Server {
+    /// Waits until the node closes its ports.
+    async fn closing(&self) {
+        let mut is_closing = self.shared.is_closing.subscribe();
+        let _ = is_closing.wait_for(|is_closing| *is_closing).await;
+    }
+}
+
 async fn accept(server: Arc<Server>, space: KeySpace, mut listener: TcpListener) {
     loop {
-        let (socket, address) = axum::serve::Listener::accept(&mut listener).await;
+        let (socket, address) = tokio::select! {
+            accepted = axum::serve::Listener::accept(&mut listener) => accepted,
+            () = server.closing() => return,
+        };
         if server.permits.available_permits() > 0 {
             tokio::spawn(serve_connection(Arc::clone(&server), space, socket, address));
             // Lets the new task take its permit, and lets another thread accept the next connection.
@@ -186,12 +208,55 @@ impl Node for Client {
         )
     }
 
-    fn count(&self, method: &'static str, ending: Ending, took: Duration) {
+    fn split(&self, space: KeySpace, key: Vec<u8>) -> Pending<'_, Outcome> {
+        let request = Request::SplitAt(space, key);
+        Box::pin(self.server.dispatcher.call(self.caller.clone(), request))
+    }
+
+    fn audit(&self, call: &str) -> Audit {
+        // As at the login, a certificate that names no user stands for the default user.
+        let users = self.server.shared.users().clone();
+        let user = match (&self.caller.login, users) {
+            (Some(Proof::Certificate(name)), Some(users)) if users.get(name.as_bytes()).is_some() => name,
+            _ => "default",
+        };
+        Audit::new(
+            who(user.as_bytes(), self.caller.address),
+            call.split(' ').map(str::as_bytes),
+        )
+    }
+
+    fn count(
+        &self,
+        method: &'static str,
+        ending: Ending,
+        took: Duration,
+        first_key: &dyn Fn() -> Option<Vec<u8>>,
+    ) {
+        let (took_us, diagnosis) = (took.as_micros() as u64, &self.server.diagnosis);
+        if took_us >= diagnosis.slow_us() {
+            let client = self.caller.address.to_string();
+            diagnosis.log_slow_call(
+                method,
+                first_key().as_deref(),
+                client,
+                took_us,
+                clock::now().wall_ms,
+            );
+        }
         let mut durations = self.server.shared.grpc.durations();
-        durations
-            .entry((method, ending))
-            .or_default()
-            .record(took.as_micros() as u64, 1);
+        durations.entry((method, ending)).or_default().record(took_us, 1);
+    }
+
+    fn count_unknown(&self, kind: Unknown, name: &str) {
+        self.server
+            .shared
+            .grpc
+            .count_unknown(kind, name, self.caller.address);
+    }
+
+    fn closing(&self) -> Pending<'_, ()> {
+        Box::pin(self.server.closing())
     }
 
     fn map(&self) -> Arc<Map> {

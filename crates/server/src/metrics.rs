@@ -126,6 +126,16 @@ impl Exposition {
             grpc.connections_refused.load(Relaxed) as f64,
         );
         self.value(
+            "quorate_grpc_unknown_calls_total",
+            "gRPC calls of methods that this version does not know. The log names them.",
+            grpc.unknown_calls.load(Relaxed) as f64,
+        );
+        self.value(
+            "quorate_grpc_unknown_fields_total",
+            "gRPC requests that were served without a field or header that this version does not know.",
+            grpc.unknown_fields.load(Relaxed) as f64,
+        );
+        self.value(
             "quorate_grpc_message_bytes",
             "Memory of gRPC messages over 1 KiB that are under way.",
             grpc.memory.used_bytes() as f64,

@@ -77,8 +77,18 @@ impl Node {
             .enumerate()
             .map(|(worker, waker)| Calls::new(worker, Arc::clone(waker)));
         let (senders, calls): (Vec<_>, Vec<_>) = calls.unzip();
+        let view = ViewKeeper::new(config, self.book.peers(), &stores[0]);
         let grpc_map = grpc::MapKeeper::new(config, &stores[0]);
-        let serve_grpc = |map| grpc::spawn(config, &senders, map, &shared, &self.certificates);
+        let serve_grpc = |map| {
+            grpc::spawn(
+                config,
+                &senders,
+                map,
+                &shared,
+                &self.certificates,
+                &view.view().diagnosis,
+            )
+        };
         let _grpc = grpc_map.as_ref().map(serve_grpc).transpose()?;
         let endpoint = http::Endpoint {
             certificates: Arc::clone(&self.certificates),
@@ -89,7 +99,6 @@ impl Node {
         let http = http::spawn(config.http, Arc::clone(&shared), endpoint)
             .map_err(RunError::bind("HTTP", config.http))?;
 
-        let view = ViewKeeper::new(config, self.book.peers(), &stores[0]);
         let mut changes = Changes::new(config, identity.cluster.0);
         let mailboxes = Arc::new(Mailboxes::new(wakers.clone()));
         let script_pool = ScriptPool::new(config);

@@ -15,6 +15,7 @@ use quorate_acl::Table;
 use quorate_storage::engine::EngineFigures;
 use quorate_store::{Counter, ShardRoute, counters};
 use serde::{Serialize, Serializer};
+use tokio::sync::watch;
 
 use crate::grpc;
 use crate::rates::History;
@@ -237,6 +238,8 @@ pub struct Shared {
     started: Instant,
     pub(crate) started_wall: SystemTime,
     pub(crate) grpc: grpc::Metrics,
+    /// Becomes true when the node, which is shutting down, closes its ports.
+    pub(crate) is_closing: watch::Sender<bool>,
     history: Mutex<History>,
     stopping: AtomicBool,
     users: Mutex<Option<Arc<Table>>>,
@@ -249,6 +252,7 @@ impl Default for Shared {
             started: Instant::now(),
             started_wall: SystemTime::now(),
             grpc: grpc::Metrics::default(),
+            is_closing: watch::Sender::new(false),
             history: Mutex::default(),
             stopping: AtomicBool::new(false),
             users: Mutex::default(),

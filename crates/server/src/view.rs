@@ -118,6 +118,7 @@ impl ViewKeeper {
             settings: Findings::default(),
             access: Access {
                 needs_token: config.security.authenticates_peers(),
+                guards_dangerous: config.grpc_guard_dangerous,
                 ..Access::default()
             },
             key_events: store.key_events(),

@@ -28,6 +28,8 @@ pub struct Access {
     pub standing: Standing,
     /// Whether a node needs a token to join.
     pub needs_token: bool,
+    /// Whether range deletes and raising the safe point need the right to dangerous commands.
+    pub guards_dangerous: bool,
     /// Security warnings for the operator.
     pub warnings: Vec<String>,
 }

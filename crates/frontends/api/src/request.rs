@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 
 use quorate_acl::User;
 use quorate_proto::{
-    ControlCommand, ControlQuery, ForwardBody, KeySpace, Manage, Op, PlacementCommand, Query, Service,
-    ShardLookup, Subject,
+    ControlCommand, ControlQuery, ForwardBody, KeySpace, Manage, Op, PlacementCommand, Query,
+    SafePointCommand, Service, ShardLookup, Subject,
 };
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::CONTROLLER;
 use quorate_store::{ShardRoute, Target};
 
 use crate::arguments::{self, Invalid};
-use crate::gate::{Forbidden, authorize};
+use crate::gate::{Forbidden, authorize, quoted};
 use crate::listing::Listing;
 use crate::ordered::Call;
 use crate::outcome::Expected;
@@ -102,6 +102,16 @@ impl Request {
     #[must_use]
     pub fn audited(&self) -> Option<String> {
         let words = match self {
+            // Setting the safe point to 0 only reads it.
+            Self::Ordered(Call::ChangeSafePoint(SafePointCommand::Set { to: to @ 1.. })) => {
+                return Some(format!("TXN SAFEPOINT {to}"));
+            }
+            Self::Ordered(Call::ChangeSafePoint(SafePointCommand::Hold { service, at, ttl_ms })) => {
+                return Some(format!(
+                    "TXN HOLD {} {at} {ttl_ms}",
+                    quoted(service).escape_ascii()
+                ));
+            }
             Self::Observe
             | Self::Survey(_)
             | Self::Stores(_)

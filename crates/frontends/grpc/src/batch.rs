@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
 use crate::codec::decode;
+use crate::errors::final_refusal;
 use crate::inbox::Inbox;
 use crate::methods;
 use crate::outbox::Outbox;
@@ -83,12 +84,15 @@ fn calls(message: Bytes) -> Result<VecDeque<(u64, Bytes)>, Status> {
 async fn run(session: Arc<Session>, id: u64, mut call: Bytes) -> Result<Ended, Status> {
     let ((number, kind), mut request) = (encoding::decode_key(&mut call).map_err(malformed)?, Bytes::new());
     encoding::bytes::merge(kind, &mut request, &mut call, DecodeContext::default()).map_err(malformed)?;
-    let response = match methods::in_batch(number) {
+    let response = match methods::in_batch(&session, number) {
         None => None,
         Some(method) => match method.run(&session, request).await {
             Ok(response) => Some((number, response)),
             Err(status) if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) => {
                 return Err(status);
+            }
+            Err(status) if status.code() == Code::InvalidArgument => {
+                Some((number, final_refusal(status.message()).into()))
             }
             Err(_) => None,
         },

@@ -23,7 +23,7 @@ pub(crate) enum Error {
     Status(Status),
 }
 
-/// How a response reports a refusal in its field 2. Field 1 is always the region error.
+/// How a response reports a refusal. As a rule that is its field 2, and field 1 is the region error.
 #[derive(Clone, Copy)]
 pub(crate) enum Refusals {
     Text,
@@ -32,6 +32,10 @@ pub(crate) enum Refusals {
     /// As pairs that carry a key error. Older clients would overlook an error outside the pairs, and see an empty
     /// range.
     Pairs,
+    /// As a region error that clients do not retry, where they would overlook any other error in the response.
+    Region,
+    /// The coprocessor's response has its own layout: the region error in field 2, a lock in 3, and a text in 4.
+    Coprocessor,
     /// The response has no such field, so a refusal becomes a gRPC status.
     Status,
 }
@@ -53,11 +57,23 @@ impl Error {
         Self::Region(error)
     }
 
+    /// The cause in words. It is empty for a key error that has only details, such as a lock.
+    pub(crate) fn text(&self) -> &str {
+        match self {
+            Self::Region(error) => &error.message,
+            Self::Keys(errors) => errors.first().map_or("", |error| &error.abort),
+            Self::Status(status) => status.message(),
+        }
+    }
+
     /// Encodes the response that reports the error.
     pub(crate) fn response(self, refusals: Refusals) -> Result<Vec<u8>, Status> {
         let mut out = Vec::new();
         match self {
             Self::Status(status) => return Err(status),
+            Self::Region(error) if matches!(refusals, Refusals::Coprocessor) => {
+                message::encode(2, &error, &mut out)
+            }
             Self::Region(error) => message::encode(1, &error, &mut out),
             Self::Keys(errors) => {
                 for error in errors {
@@ -71,6 +87,11 @@ impl Error {
                             };
                             message::encode(2, &pair, &mut out);
                         }
+                        Refusals::Region => out = final_refusal(&error.abort),
+                        Refusals::Coprocessor => match &error.locked {
+                            Some(lock) => message::encode(3, lock, &mut out),
+                            None => string::encode(4, &error.abort, &mut out),
+                        },
                         Refusals::Status => return Err(Status::invalid_argument(error.abort)),
                     }
                 }
@@ -78,6 +99,19 @@ impl Error {
         }
         Ok(out)
     }
+}
+
+/// Encodes a response whose region error refuses the call for good. `raft_entry_too_large` is the only region error
+/// that clients pass on at once with its message. They retry the others for up to a minute.
+pub(crate) fn final_refusal(why: &str) -> Vec<u8> {
+    let error = errorpb::Error {
+        message: why.to_owned(),
+        raft_entry_too_large: Some(errorpb::RaftEntryTooLarge {}),
+        ..Default::default()
+    };
+    let mut out = Vec::new();
+    message::encode(1, &error, &mut out);
+    out
 }
 
 impl From<Status> for Error {

@@ -5,7 +5,8 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tonic::Status;
 
-use crate::codec::{decode, encode};
+use crate::codec::encode;
+use crate::fields::decode;
 use crate::inbox::Inbox;
 use crate::messages::health::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
 use crate::outbox::Outbox;
@@ -29,8 +30,8 @@ pub(crate) async fn watch(session: &Session, mut inbox: Inbox, outbox: &mut Outb
         .next()
         .await?
         .ok_or_else(|| Status::invalid_argument("this call takes a request"))?;
-    let (HealthCheckRequest { service }, mut told) = (decode(request)?, None);
-    loop {
+    let (HealthCheckRequest { service }, mut told) = (decode(session, request)?, None);
+    while !*session.is_closing.borrow() {
         let status = status(session, &service);
         if told.replace(status) != Some(status) {
             outbox.send(encode(&HealthCheckResponse { status })).await?;
@@ -39,6 +40,7 @@ pub(crate) async fn watch(session: &Session, mut inbox: Inbox, outbox: &mut Outb
             return Err(cancelled);
         }
     }
+    Ok(())
 }
 
 fn status(session: &Session, service: &str) -> i32 {

@@ -8,12 +8,14 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use h2::RecvStream;
 use http_body::{Body, Frame};
+use tokio::sync::watch;
 use tokio::time::{Sleep, sleep};
 use tonic::codec::CompressionEncoding;
 use tonic::{Status, Streaming};
 
 use crate::budget::{Budget, Charge};
 use crate::codec::Verbatim;
+use crate::session::Session;
 use crate::status::broken;
 
 /// A gRPC message starts with a compression flag and a four-byte length.
@@ -27,10 +29,11 @@ pub(crate) struct Inbox {
     body: Metered,
     encoding: Option<CompressionEncoding>,
     decoder: Option<Streaming<Bytes>>,
+    is_closing: watch::Receiver<bool>,
 }
 
 impl Inbox {
-    pub(crate) fn new(request: http::Request<Metered>) -> Self {
+    pub(crate) fn new(session: &Session, request: http::Request<Metered>) -> Self {
         let encoding = request.headers().get("grpc-encoding");
         Self {
             encoding: encoding
@@ -38,17 +41,22 @@ impl Inbox {
                 .then_some(CompressionEncoding::Gzip),
             body: request.into_body(),
             decoder: None,
+            is_closing: session.is_closing.clone(),
         }
     }
 
-    /// The next request. This is cancel-safe: nothing is lost if the future is dropped.
+    /// The next request. There is none once the node shuts down. This is cancel-safe: nothing is lost if the future is dropped.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         let decoder = self.decoder.get_or_insert_with(|| {
             let meter = self.body.meter();
             let codec = Verbatim(Arc::clone(&meter.budget));
             Streaming::new_request(codec, self.body.clone(), self.encoding, Some(meter.bytes_max))
         });
-        let message = decoder.message().await;
+        let message = tokio::select! {
+            biased;
+            _ = self.is_closing.wait_for(|is_closing| *is_closing) => Ok(None),
+            message = decoder.message() => message,
+        };
         self.decoder = None;
         self.body.meter().reserved.clear();
         message

@@ -8,10 +8,12 @@
 //! | `connection` | HTTP/2: a task for each call, cancellation, dead clients |
 //! | `inbox`, `outbox`, `codec` | connect tonic to HTTP/2 and to prost |
 //! | `budget`, `timer` | memory limits for messages; metrics |
-//! | `methods` | the table of calls |
+//! | `methods`, `fields` | the table of calls; the table of their fields, which every request is checked against |
 //! | `raw`, `txn`, `pessimistic`, `tinykv` | calls on keys |
+//! | `delete_range`, `split` | calls that delete a range, with their audit lines; calls that split regions |
 //! | `batch` | many calls on keys in one stream |
 //! | `scheduler`, `timestamps`, `health` | the placement driver (PD), its timestamp oracle, and health checks |
+//! | `safe_point`, `etcd` | PD's calls on garbage collection; what clients need of the etcd in PD |
 //! | `scope` | checks a call's region, and works through a range in pages |
 //! | `errors`, `status` | the errors of a call, and how a response reports them |
 //! | `session`, `map` | a connection's access to its node; the regions and stores |
@@ -21,7 +23,10 @@ mod batch;
 mod budget;
 mod codec;
 mod connection;
+mod delete_range;
 mod errors;
+mod etcd;
+mod fields;
 mod health;
 mod inbox;
 mod map;
@@ -30,9 +35,11 @@ mod methods;
 mod outbox;
 mod pessimistic;
 mod raw;
+mod safe_point;
 mod scheduler;
 mod scope;
 mod session;
+mod split;
 mod status;
 mod timer;
 mod timestamps;
@@ -42,5 +49,5 @@ mod txn;
 pub use budget::Memory;
 pub use connection::{Socket, serve};
 pub use map::{Map, Reach};
-pub use session::{Node, Pending};
+pub use session::{Node, Pending, Unknown};
 pub use timer::Ending;

@@ -87,6 +87,12 @@ impl Map {
             .filter(|located| located.borders.contains(key))
     }
 
+    /// The region that ends where this one begins.
+    pub(crate) fn before(&self, located: &Located) -> Option<&Located> {
+        let previous = &self.regions[self.by_id[&located.region.shard.0].checked_sub(1)?];
+        (previous.space == located.space && previous.keys.end == located.keys.start).then_some(previous)
+    }
+
     pub(crate) fn address(&self, store: StoreId, space: KeySpace) -> Option<&String> {
         self.stores.get(&store)?.addresses.get(&space)
     }

@@ -7,14 +7,16 @@ use tonic::Status;
 
 use crate::codec::{decode, encode};
 use crate::errors::{Error, Refusals};
-use crate::session::{Pending, Session};
+use crate::fields::{Checked, Fields};
+use crate::session::{Pending, Session, Unknown};
 use crate::timer::{Ending, Timer};
-use crate::{health, pessimistic, raw, scheduler, tinykv, txn};
+use crate::{delete_range, etcd, health, pessimistic, raw, safe_point, scheduler, split, tinykv, txn};
 
 pub(crate) enum Route {
     Unary(&'static Method),
     Batch,
     Timestamps,
+    Regions,
     HealthWatch,
 }
 
@@ -23,6 +25,8 @@ pub(crate) struct Method {
     name: &'static str,
     /// The method's field number in `BatchCommands`; 0 if it has none.
     number: u32,
+    /// `None` if the method is refused whatever its request says.
+    fields: Option<&'static Fields>,
     refusals: Refusals,
     handler: fn(&Session, Bytes) -> Pending<'_, Result<Bytes, Error>>,
 }
@@ -32,12 +36,30 @@ macro_rules! methods {
         &[$(Method {
             name: stringify!($name),
             number: $number,
+            fields: Some(fields_of(&$handler)),
             refusals: Refusals::$refusals,
             handler: |session, request| Box::pin(async move {
                 Ok(encode(&$handler(session, decode(request)?).await?))
             }),
         }),*]
     };
+}
+
+macro_rules! refused {
+    ($($name:ident, $number:literal, $refusals:ident, $why:expr;)*) => {
+        &[$(Method {
+            name: stringify!($name),
+            number: $number,
+            fields: None,
+            refusals: Refusals::$refusals,
+            handler: |_, _| Box::pin(async { Err(Error::invalid(format!("{} ({})", $why, stringify!($name)))) }),
+        }),*]
+    };
+}
+
+/// The verdicts on the fields of a handler's request.
+const fn fields_of<M: Checked, F>(_: &impl Fn(&'static Session, M) -> F) -> &'static Fields {
+    M::FIELDS
 }
 
 /// The methods that TiKV's and TinyKV's store services share.
@@ -63,19 +85,54 @@ static TIKV: &[Method] = methods! {
     RawBatchPut, 16, Text, raw::batch_put;
     RawBatchDelete, 18, Text, raw::batch_delete;
     RawScan, 19, Status, raw::scan;
-    RawDeleteRange, 20, Text, raw::delete_range;
+    RawDeleteRange, 20, Text, delete_range::raw;
     RawBatchScan, 21, Status, raw::batch_scan;
     RawCompareAndSwap, 0, Text, raw::compare_and_swap;
     KvPrewrite, 3, Keys, txn::prewrite;
     KvCleanup, 6, Keys, txn::cleanup;
     KvBatchGet, 7, Pairs, txn::batch_get;
     KvScanLock, 9, Keys, txn::scan_locks;
-    KvDeleteRange, 12, Text, txn::delete_range;
+    KvDeleteRange, 12, Text, delete_range::txn;
     KvPessimisticLock, 23, Keys, pessimistic::lock;
     KVPessimisticRollback, 24, Keys, pessimistic::rollback;
     KvCheckTxnStatus, 25, Keys, txn::check_status;
     KvTxnHeartBeat, 26, Keys, txn::heartbeat;
+    UnsafeDestroyRange, 0, Text, delete_range::destroy;
+    SplitRegion, 0, Region, split::region;
 };
+
+const PIPELINED: &str = "pipelined transactions are not supported";
+const FLASHBACK: &str = "flashback is not supported";
+const INSPECTION: &str = "inspecting versions and lock waits is not supported";
+
+/// Methods of TiKV that are refused inside their response. Clients would take `UNIMPLEMENTED` for an outage of the
+/// store, and retry for most of a minute.
+static TIKV_REFUSED: &[Method] = refused! {
+    RawGetKeyTTL, 0, Text, "raw keys cannot have a TTL";
+    RawChecksum, 0, Region, "checksums are not supported";
+    Coprocessor, 22, Coprocessor, "the coprocessor of TiDB is not supported";
+    RawCoprocessor, 34, Text, "coprocessor plugins are not supported";
+    KvImport, 5, Text, "importing is not supported: use transactions";
+    KvGC, 11, Keys, "the cluster collects old versions itself: raise the safe point";
+    KvCheckSecondaryLocks, 33, Keys, "async commit is not supported";
+    KvFlush, 37, Keys, PIPELINED;
+    KvBufferBatchGet, 38, Keys, PIPELINED;
+    BroadcastTxnStatus, 40, Region, PIPELINED;
+    KvFlashbackToVersion, 35, Text, FLASHBACK;
+    KvPrepareFlashbackToVersion, 36, Text, FLASHBACK;
+    GetHealthFeedback, 39, Region, "stores do not report how slow they are";
+    MvccGetByKey, 0, Text, INSPECTION;
+    MvccGetByStartTs, 0, Text, INSPECTION;
+    GetLockWaitInfo, 0, Text, INSPECTION;
+};
+
+/// Methods that clients try unasked, and do without after `UNIMPLEMENTED`. They do not count as unknown.
+const OPTIONAL: &[&str] = &[
+    "AcquireTokenBuckets",
+    "BatchScanRegions",
+    "GetClusterInfo",
+    "GetStoreSafeTS",
+];
 
 /// The methods that TiKV's placement driver and TinyKV's scheduler share.
 static SCHEDULER: &[Method] = methods! {
@@ -88,6 +145,10 @@ static SCHEDULER: &[Method] = methods! {
     IsBootstrapped, 0, Status, scheduler::is_bootstrapped;
     Bootstrap, 0, Status, scheduler::bootstrap;
     AllocID, 0, Status, scheduler::allocate_id;
+    ScatterRegion, 0, Status, split::scatter;
+    GetOperator, 0, Status, split::operator;
+    GetGCSafePoint, 0, Status, safe_point::get;
+    UpdateGCSafePoint, 0, Status, safe_point::update;
 };
 
 static TINYKV_SCHEDULER: &[Method] = methods! {
@@ -95,15 +156,23 @@ static TINYKV_SCHEDULER: &[Method] = methods! {
 };
 
 static PD: &[Method] = methods! {
-    ScanRegions, 0, Status, scheduler::scan_regions;
-    GetGCSafePoint, 0, Status, scheduler::safe_point;
-    UpdateGCSafePoint, 0, Status, scheduler::set_safe_point;
-    UpdateServiceGCSafePoint, 0, Status, scheduler::hold_safe_point;
+    ScanRegions, 0, Status, scheduler::scan_regions_of_pd;
+    SplitRegions, 0, Status, split::regions;
+    UpdateServiceGCSafePoint, 0, Status, safe_point::update_service;
+    GetGCState, 0, Status, safe_point::state;
+    AdvanceTxnSafePoint, 0, Status, safe_point::advance;
+    AdvanceGCSafePoint, 0, Status, safe_point::advance;
+    SetGCBarrier, 0, Status, safe_point::set_barrier;
+    DeleteGCBarrier, 0, Status, safe_point::delete_barrier;
 };
 
 static ETCD: &[Method] = methods! {
-    Range, 0, Status, scheduler::etcd_range;
-    MemberList, 0, Status, scheduler::etcd_members;
+    Range, 0, Status, etcd::range;
+    MemberList, 0, Status, etcd::members;
+};
+
+static META_STORAGE: &[Method] = methods! {
+    Get, 0, Status, etcd::meta_get;
 };
 
 static HEALTH: &[Method] = methods! {
@@ -116,33 +185,60 @@ pub(crate) fn needs_login(path: &str) -> bool {
 
 pub(crate) fn route(path: &str) -> Option<Route> {
     let (service, name) = path.rsplit_once('/')?;
-    let tables = match (service, name) {
+    let tables: &[&[Method]] = match (service, name) {
         ("/tikvpb.Tikv", "BatchCommands") => return Some(Route::Batch),
         ("/pdpb.PD" | "/schedulerpb.Scheduler", "Tso") => return Some(Route::Timestamps),
-        ("/grpc.health.v1.Health", "Check") => [HEALTH, &[]],
+        ("/pdpb.PD", "QueryRegion") => return Some(Route::Regions),
+        ("/grpc.health.v1.Health", "Check") => &[HEALTH],
         ("/grpc.health.v1.Health", "Watch") => return Some(Route::HealthWatch),
-        ("/tikvpb.Tikv", _) => [STORE, TIKV],
-        ("/tinykvpb.TinyKv", _) => [STORE, TINYKV],
-        ("/pdpb.PD", _) => [SCHEDULER, PD],
-        ("/schedulerpb.Scheduler", _) => [SCHEDULER, TINYKV_SCHEDULER],
-        ("/etcdserverpb.KV", "Range") | ("/etcdserverpb.Cluster", "MemberList") => [ETCD, &[]],
+        ("/tikvpb.Tikv", _) => &[STORE, TIKV, TIKV_REFUSED],
+        ("/tinykvpb.TinyKv", _) => &[STORE, TINYKV],
+        ("/pdpb.PD", _) => &[SCHEDULER, PD],
+        ("/schedulerpb.Scheduler", _) => &[SCHEDULER, TINYKV_SCHEDULER],
+        ("/etcdserverpb.KV", "Range") | ("/etcdserverpb.Cluster", "MemberList") => &[ETCD],
+        ("/meta_storagepb.MetaStorage", _) => &[META_STORAGE],
         _ => return None,
     };
     tables
-        .into_iter()
+        .iter()
+        .copied()
         .flatten()
         .find(|method| method.name == name)
         .map(Route::Unary)
 }
 
-pub(crate) fn in_batch(number: u32) -> Option<&'static Method> {
-    STORE.iter().chain(TIKV).find(|method| method.number == number)
+/// Counts a call that has no route, and returns its status.
+pub(crate) fn unimplemented(session: &Session, path: &str) -> Status {
+    match OPTIONAL.iter().find(|name| path.rsplit('/').next() == Some(name)) {
+        Some(name) => Timer::start(session, name).end(Ending::Refused),
+        None => session.node.count_unknown(Unknown::Call, path),
+    }
+    Status::unimplemented(format!("Quorate does not serve {path:.128}"))
+}
+
+/// The method with this number in `BatchCommands`. An unknown number is counted.
+pub(crate) fn in_batch(session: &Session, number: u32) -> Option<&'static Method> {
+    let mut methods = STORE.iter().chain(TIKV).chain(TIKV_REFUSED);
+    let method = methods.find(|method| method.number == number);
+    if method.is_none() {
+        let name = format!("request {number} of BatchCommands");
+        session.node.count_unknown(Unknown::Call, &name);
+    }
+    method
 }
 
 impl Method {
+    async fn handle(&self, session: &Session, request: Bytes) -> Result<Bytes, Error> {
+        if let Some(fields) = self.fields {
+            fields.check(session, &request)?;
+        }
+        (self.handler)(session, request).await
+    }
+
     pub(crate) async fn run(&self, session: &Session, request: Bytes) -> Result<Bytes, Status> {
-        let timer = Timer::start(session, self.name);
-        let handled = (self.handler)(session, request)
+        let timer = Timer::start(session, self.name).with_request(self.fields, request.clone());
+        let handled = self
+            .handle(session, request)
             .await
             .and_then(|response| Ok(session.budget.hold(response)?));
         timer.end(match handled {

@@ -1,26 +1,36 @@
 //! The calls of TiKV's placement driver (PD) and TinyKV's scheduler. Every node answers as if it were the PD leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_api::Done;
 use quorate_api::ordered::Call;
-use quorate_proto::{Answer, SafePointCommand, Service, decode_store_rows};
+use quorate_proto::{Answer, IDS_MAX, Service, decode_store_rows};
 use quorate_storage::StoreId;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
+use crate::codec::encode;
+use crate::fields;
+use crate::inbox::Inbox;
 use crate::map::{Located, Map};
 use crate::messages::metapb::{Store, StoreState};
-use crate::messages::{etcdserverpb as etcd, pdpb as pb};
+use crate::messages::pdpb as pb;
+use crate::outbox::Outbox;
 use crate::session::Session;
 use crate::status::failure;
+use crate::timer::{Ending, Timer};
 
 /// How long a look-up waits for a new key space, or for the other half of a split. Clients wait two seconds or more.
 const REGION_WAIT: Duration = Duration::from_millis(1500);
 /// After this long, stores are listed without the controller, so that clients can find them while it is down.
 const CONTROLLER_WAIT: Duration = Duration::from_millis(500);
+/// The version of TiKV that stores report. The Java client resolves locks by `KvCheckTxnStatus` from 4.0 on, and
+/// expects keyspaces from 6.1 on.
+const TIKV_VERSION: &str = "6.0.0";
 
 pub(crate) fn header(map: &Map) -> Option<pb::ResponseHeader> {
     Some(pb::ResponseHeader {
@@ -41,7 +51,7 @@ pub(crate) fn check_cluster(map: &Map, header: Option<pb::RequestHeader>) -> Res
 }
 
 /// The current map, after checking that the client may see it. Creates the key space if it does not exist.
-async fn authorized_map(session: &Session) -> Result<Arc<Map>, Status> {
+pub(crate) async fn authorized_map(session: &Session) -> Result<Arc<Map>, Status> {
     session
         .node
         .call(Call::Locate(Some(session.space)))
@@ -50,27 +60,30 @@ async fn authorized_map(session: &Session) -> Result<Arc<Map>, Status> {
     Ok(session.node.map())
 }
 
-async fn checked_map(session: &Session, header: Option<pb::RequestHeader>) -> Result<Arc<Map>, Status> {
+pub(crate) async fn checked_map(
+    session: &Session,
+    header: Option<pb::RequestHeader>,
+) -> Result<Arc<Map>, Status> {
     let map = authorized_map(session).await?;
     check_cluster(&map, header)?;
     Ok(map)
 }
 
-/// Like `checked_map`, but waits for a while until the map has a region for the key.
+/// Like `checked_map`, but waits for a while until the map has a region for each key.
 async fn checked_map_with(
     session: &Session,
     header: Option<pb::RequestHeader>,
-    key: &[u8],
+    keys: &[&Bytes],
 ) -> Result<Arc<Map>, Status> {
     let (mut map, deadline) = (checked_map(session, header).await?, Instant::now() + REGION_WAIT);
-    while map.region_at(session.space, key).is_none() && Instant::now() < deadline {
+    while keys.iter().any(|key| map.region_at(session.space, key).is_none()) && Instant::now() < deadline {
         sleep(Duration::from_millis(10)).await;
         map = session.node.map();
     }
     Ok(map)
 }
 
-fn member(session: &Session, map: &Map, store: StoreId) -> Option<pb::Member> {
+pub(crate) fn member(session: &Session, map: &Map, store: StoreId) -> Option<pb::Member> {
     let scheme = if session.node.is_encrypted() {
         "https"
     } else {
@@ -113,7 +126,7 @@ pub(crate) async fn region(
     session: &Session,
     request: pb::GetRegionRequest,
 ) -> Result<pb::GetRegionResponse, Status> {
-    let map = checked_map_with(session, request.header, &request.region_key).await?;
+    let map = checked_map_with(session, request.header, &[&request.region_key]).await?;
     Ok(found(&map, map.region_at(session.space, &request.region_key)))
 }
 
@@ -121,12 +134,9 @@ pub(crate) async fn previous_region(
     session: &Session,
     request: pb::GetRegionRequest,
 ) -> Result<pb::GetRegionResponse, Status> {
-    let map = checked_map_with(session, request.header, &request.region_key).await?;
-    let is_meant = |pair: &&[Located]| {
-        pair[1].borders.contains(&request.region_key) && pair[0].keys.end == pair[1].keys.start
-    };
-    let pair = map.regions(session.space).windows(2).find(is_meant);
-    Ok(found(&map, pair.map(|pair| &pair[0])))
+    let map = checked_map_with(session, request.header, &[&request.region_key]).await?;
+    let located = map.region_at(session.space, &request.region_key);
+    Ok(found(&map, located.and_then(|located| map.before(located))))
 }
 
 pub(crate) async fn region_by_id(
@@ -141,11 +151,78 @@ pub(crate) async fn region_by_id(
     ))
 }
 
+/// PD's stream `QueryRegion`: each request is a batch of the three look-ups above.
+pub(crate) async fn query_regions(
+    session: &Session,
+    mut inbox: Inbox,
+    outbox: &mut Outbox,
+) -> Result<(), Status> {
+    outbox.open()?;
+    while let Some(request) = inbox.next().await? {
+        let timer = Timer::start(session, "QueryRegion");
+        let response = outbox.unless_cancelled(pin!(query(session, request))).await?;
+        timer.end(if response.is_ok() {
+            Ending::Ok
+        } else {
+            Ending::Failed
+        });
+        outbox.send(encode(&response?)).await?;
+    }
+    Ok(())
+}
+
+async fn query(session: &Session, request: Bytes) -> Result<pb::QueryRegionResponse, Status> {
+    let request: pb::QueryRegionRequest = fields::decode(session, request)?;
+    let keys = Vec::from_iter(request.keys.iter().chain(&request.prev_keys));
+    let map = checked_map_with(session, request.header, &keys).await?;
+    let at = |key: &Bytes| map.region_at(session.space, key);
+    // The id 0 means that there is no such region.
+    let id = |located: Option<&Located>| located.map_or(0, |located| located.region.shard.0);
+    let key_id_map = Vec::from_iter(request.keys.iter().map(|key| id(at(key))));
+    let previous = |key| id(at(key).and_then(|located| map.before(located)));
+    let prev_key_id_map = Vec::from_iter(request.prev_keys.iter().map(previous));
+    let ids = BTreeSet::from_iter(request.ids.iter().chain(&key_id_map).chain(&prev_key_id_map));
+    let regions_by_id = ids
+        .into_iter()
+        .filter_map(|id| map.by_id(*id))
+        .filter(|located| located.space == session.space)
+        .map(|located| pb::RegionById {
+            key: located.region.shard.0,
+            value: Some(pb::Region {
+                region: Some(map.describe(located)),
+                leader: Some(map.leader(located)),
+            }),
+        })
+        .collect();
+    Ok(pb::QueryRegionResponse {
+        header: header(&map),
+        key_id_map,
+        prev_key_id_map,
+        regions_by_id,
+    })
+}
+
+/// PD lists the regions twice: the Go client reads the two older lists, and the Java client `regions`.
+pub(crate) async fn scan_regions_of_pd(
+    session: &Session,
+    request: pb::ScanRegionsRequest,
+) -> Result<pb::ScanRegionsResponse, Status> {
+    let mut response = scan_regions(session, request).await?;
+    let pairs = response.region_metas.iter().zip(&response.leaders);
+    response.regions = pairs
+        .map(|(region, leader)| pb::Region {
+            region: Some(region.clone()),
+            leader: Some(leader.clone()),
+        })
+        .collect();
+    Ok(response)
+}
+
 pub(crate) async fn scan_regions(
     session: &Session,
     request: pb::ScanRegionsRequest,
 ) -> Result<pb::ScanRegionsResponse, Status> {
-    let map = checked_map_with(session, request.header, &request.start_key).await?;
+    let map = checked_map_with(session, request.header, &[&request.start_key]).await?;
     let (region_metas, leaders) = map
         .regions_from(session.space, &request.start_key)
         .iter()
@@ -161,6 +238,7 @@ pub(crate) async fn scan_regions(
         header: header(&map),
         region_metas,
         leaders,
+        regions: Vec::new(),
     })
 }
 
@@ -180,6 +258,7 @@ async fn stores(session: &Session, map: &Map) -> Vec<Store> {
             Service::Draining => StoreState::Offline,
             Service::Removed => StoreState::Tombstone,
         },
+        version: TIKV_VERSION.to_owned(),
     };
     services.into_iter().map(describe).collect()
 }
@@ -244,92 +323,21 @@ pub(crate) async fn bootstrap(
     })
 }
 
+/// Reserves `count` consecutive ids. As in PD, the answer is the last of them.
 pub(crate) async fn allocate_id(
     session: &Session,
     request: pb::AllocIDRequest,
 ) -> Result<pb::AllocIDResponse, Status> {
     let map = checked_map(session, request.header).await?;
+    let count = request.count.max(1);
+    if count > IDS_MAX {
+        return Err(Status::invalid_argument(format!(
+            "count may be at most {IDS_MAX}"
+        )));
+    }
     Ok(pb::AllocIDResponse {
         header: header(&map),
-        id: session.number(Call::AllocateId).await?,
-    })
-}
-
-pub(crate) async fn safe_point(
-    session: &Session,
-    request: pb::GetGCSafePointRequest,
-) -> Result<pb::GetGCSafePointResponse, Status> {
-    let map = checked_map(session, request.header).await?;
-    Ok(pb::GetGCSafePointResponse {
-        header: header(&map),
-        safe_point: session.number(Call::SafePoint).await?,
-    })
-}
-
-pub(crate) async fn set_safe_point(
-    session: &Session,
-    request: pb::UpdateGCSafePointRequest,
-) -> Result<pb::UpdateGCSafePointResponse, Status> {
-    let map = checked_map(session, request.header).await?;
-    let call = Call::ChangeSafePoint(SafePointCommand::Set {
-        to: request.safe_point,
-    });
-    Ok(pb::UpdateGCSafePointResponse {
-        header: header(&map),
-        new_safe_point: session.number(call).await?,
-    })
-}
-
-pub(crate) async fn hold_safe_point(
-    session: &Session,
-    request: pb::UpdateServiceGCSafePointRequest,
-) -> Result<pb::UpdateServiceGCSafePointResponse, Status> {
-    let map = checked_map(session, request.header).await?;
-    let call = Call::ChangeSafePoint(SafePointCommand::Hold {
-        service: request.service_id,
-        at: request.safe_point,
-        ttl_ms: (request.TTL.max(0) as u64).saturating_mul(1000),
-    });
-    Ok(pb::UpdateServiceGCSafePointResponse {
-        header: header(&map),
-        min_safe_point: session.number(call).await?,
-    })
-}
-
-/// The Go client stops reading unless it can poll this etcd key for a safe point. An empty answer is enough, since
-/// shards refuse reads below the safe point.
-pub(crate) async fn etcd_range(
-    session: &Session,
-    request: etcd::RangeRequest,
-) -> Result<etcd::RangeResponse, Status> {
-    if !request.key.ends_with(b"/tidb/store/gcworker/saved_safe_point") {
-        return Err(Status::unimplemented("Quorate does not serve etcd's keys"));
-    }
-    let cluster_id = authorized_map(session).await?.cluster;
-    Ok(etcd::RangeResponse {
-        header: Some(etcd::ResponseHeader { cluster_id }),
-    })
-}
-
-pub(crate) async fn etcd_members(
-    session: &Session,
-    _: etcd::MemberListRequest,
-) -> Result<etcd::MemberListResponse, Status> {
-    let map = authorized_map(session).await?;
-    let members = map
-        .stores
-        .keys()
-        .filter_map(|store| member(session, &map, *store));
-    Ok(etcd::MemberListResponse {
-        header: Some(etcd::ResponseHeader {
-            cluster_id: map.cluster,
-        }),
-        members: members
-            .map(|member| etcd::Member {
-                ID: member.member_id,
-                name: member.name,
-                clientURLs: member.client_urls,
-            })
-            .collect(),
+        id: session.number(Call::AllocateIds(count)).await? + u64::from(count - 1),
+        count: request.count,
     })
 }

@@ -8,8 +8,9 @@ use std::time::Duration;
 use http::HeaderMap;
 use http::header::USER_AGENT;
 use quorate_api::ordered::Call;
-use quorate_api::{Done, Outcome};
+use quorate_api::{Audit, Done, Outcome};
 use quorate_proto::{Answer, KeySpace};
+use tokio::sync::watch;
 use tonic::Status;
 
 use crate::budget::Budget;
@@ -24,14 +25,37 @@ pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 pub trait Node: Send + Sync {
     /// Makes a typed call in the client's name. Dropping the future cancels it.
     fn call(&self, call: Call) -> Pending<'_, Outcome>;
-    /// Records a finished call in the metrics.
-    fn count(&self, method: &'static str, ending: Ending, took: Duration);
+    /// Makes a key the first one of a region, in the client's name.
+    fn split(&self, space: KeySpace, key: Vec<u8>) -> Pending<'_, Outcome>;
+    /// The audit log's record of a call by this client.
+    fn audit(&self, call: &str) -> Audit;
+    /// Records a finished call in the metrics, and in the slow log if it was slow. Only then is `first_key` called.
+    fn count(
+        &self,
+        method: &'static str,
+        ending: Ending,
+        took: Duration,
+        first_key: &dyn Fn() -> Option<Vec<u8>>,
+    );
+    /// Counts something that the client has sent and this version does not know, and logs its name.
+    fn count_unknown(&self, kind: Unknown, name: &str);
+    /// Waits until the node, which is shutting down, wants its clients to leave.
+    fn closing(&self) -> Pending<'_, ()>;
     /// The newest map.
     fn map(&self) -> Arc<Map>;
     /// Whether clients should use this node.
     fn is_serving(&self) -> bool;
     /// Whether the client uses TLS.
     fn is_encrypted(&self) -> bool;
+}
+
+/// What a client has sent that is in none of the tables.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Unknown {
+    /// A method. The call is refused.
+    Call,
+    /// A field or a header. The call is served without it.
+    Field,
 }
 
 /// A connection's state. Each call has a copy, with what the call's headers say.
@@ -45,17 +69,25 @@ pub(crate) struct Session {
     pub(crate) is_forwarded: bool,
     /// The client is TiKV's Rust client, or the Python client that wraps it.
     pub(crate) is_rust_client: bool,
+    /// Becomes true when the node shuts down, and streams are to take no more requests.
+    pub(crate) is_closing: watch::Receiver<bool>,
     is_admitted: Arc<AtomicBool>,
 }
 
 impl Session {
-    pub(crate) fn new(node: Box<dyn Node>, space: KeySpace, budget: Arc<Budget>) -> Self {
+    pub(crate) fn new(
+        node: Box<dyn Node>,
+        space: KeySpace,
+        budget: Arc<Budget>,
+        is_closing: watch::Receiver<bool>,
+    ) -> Self {
         Self {
             node: node.into(),
             space,
             budget,
             is_forwarded: false,
             is_rust_client: false,
+            is_closing,
             is_admitted: Arc::default(),
         }
     }

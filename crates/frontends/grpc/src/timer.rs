@@ -1,7 +1,10 @@
-//! Measures the duration and result of each call, for the metrics.
+//! Measures the duration and result of each call, for the metrics and the slow log.
 
 use std::time::Instant;
 
+use bytes::Bytes;
+
+use crate::fields::Fields;
 use crate::session::Session;
 
 /// How a call has ended.
@@ -15,7 +18,7 @@ pub enum Ending {
     Refused,
     /// The call failed with a gRPC status.
     Failed,
-    /// The client cancelled the call.
+    /// The client cancelled the call, or its deadline passed.
     Cancelled,
 }
 
@@ -39,6 +42,8 @@ pub(crate) struct Timer<'a> {
     method: &'static str,
     began: Instant,
     ending: Ending,
+    /// The encoded request, in which the slow log finds a key.
+    request: Option<(&'static Fields, Bytes)>,
 }
 
 impl<'a> Timer<'a> {
@@ -48,7 +53,13 @@ impl<'a> Timer<'a> {
             method,
             began: Instant::now(),
             ending: Ending::Cancelled,
+            request: None,
         }
+    }
+
+    pub(crate) fn with_request(mut self, fields: Option<&'static Fields>, request: Bytes) -> Self {
+        self.request = fields.map(|fields| (fields, request));
+        self
     }
 
     pub(crate) fn end(mut self, ending: Ending) {
@@ -59,8 +70,12 @@ impl<'a> Timer<'a> {
 
 impl Drop for Timer<'_> {
     fn drop(&mut self) {
+        let first_key = || {
+            let (fields, request) = self.request.as_ref()?;
+            fields.first_key(request).map(<[u8]>::to_vec)
+        };
         self.session
             .node
-            .count(self.method, self.ending, self.began.elapsed());
+            .count(self.method, self.ending, self.began.elapsed(), &first_key);
     }
 }

@@ -7,7 +7,8 @@ use quorate_api::ordered::Call;
 use quorate_proto::{TIMESTAMP_COUNT_BITS, TIMESTAMPS_MAX};
 use tonic::Status;
 
-use crate::codec::{decode, encode};
+use crate::codec::encode;
+use crate::fields::decode;
 use crate::inbox::Inbox;
 use crate::map::Map;
 use crate::messages::pdpb::{Timestamp, TsoRequest, TsoResponse};
@@ -27,7 +28,7 @@ pub(crate) async fn serve(session: &Session, mut inbox: Inbox, outbox: &mut Outb
         let map = session.node.map();
         let (mut counts, mut total, mut arrived) = (Vec::new(), 0, Some(request));
         while let Some(request) = arrived {
-            let count = count(&map, request)?;
+            let count = count(session, &map, request)?;
             counts.push(count);
             total += count;
             arrived = tokio::select! {
@@ -57,8 +58,8 @@ pub(crate) async fn serve(session: &Session, mut inbox: Inbox, outbox: &mut Outb
     Ok(())
 }
 
-fn count(map: &Map, request: Bytes) -> Result<u32, Status> {
-    let request: TsoRequest = decode(request)?;
+fn count(session: &Session, map: &Map, request: Bytes) -> Result<u32, Status> {
+    let request: TsoRequest = decode(session, request)?;
     check_cluster(map, request.header)?;
     if !(1..=COUNT_MAX).contains(&request.count) {
         return Err(Status::invalid_argument(format!(

@@ -40,6 +40,12 @@ fn a_generated_client_gets_what_the_protocols_promise() {
 
 #[test]
 #[ignore = "needs grpcio-tools, redis-py"]
+fn refusals_are_named_and_dangerous_calls_are_audited() {
+    with_nodes("safeguards.py", &[]);
+}
+
+#[test]
+#[ignore = "needs grpcio-tools, redis-py"]
 fn a_certificate_names_the_user_whose_rules_hold() {
     with_nodes("secured.py", &[]);
 }

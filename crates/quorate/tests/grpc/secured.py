@@ -64,6 +64,31 @@ with Cluster(BASE, count=1) as cluster:
     assert set(denied) == {"PERMISSION_DENIED"}, denied
     assert {entry["username"] for entry in admin.acl_log(99)} == {"app", "nobody"}
 
+    # Range deletes and the safe point need the right to dangerous commands only if a setting says so.
+    def dangerous():
+        raw, txn = connect("app"), connect("app", "pdpb.PD")
+        txn.common = {"header": {"cluster_id": members.header.cluster_id}}
+        calls = [(raw.RawDeleteRange, {}), (raw.KvDeleteRange, {}), (raw.UnsafeDestroyRange, {})]
+        calls += [(txn.UpdateGCSafePoint, {"safe_point": 1}), (txn.AdvanceTxnSafePoint, {"target": 1})]
+        codes = {code(call, **fields) for call, fields in calls}
+        try:
+            redis.Redis("127.0.0.1", cluster.port(1), username="app", password="app").execute_command("TXN SAFEPOINT 1")
+            return codes | {"OK"}
+        except redis.exceptions.NoPermissionError:
+            return codes | {"PERMISSION_DENIED"}
+
+    admin.execute_command("ACL SETUSER app >app allkeys +@all -@dangerous")
+    assert dangerous() == {"OK"} and code(app.SplitRegion, split_key=b"m", is_raw_kv=True) == "PERMISSION_DENIED"
+    assert any("RawDeleteRange" in line and "app at 127.0.0.1" in line for line in cluster.log(1).splitlines())
+    cluster.stop(1)
+    cluster.flags.append("--grpc-guard-dangerous")
+    cluster.serve(BINARY)
+    app, pd = connect("app"), connect("app", "pdpb.PD")
+    assert dangerous() == {"PERMISSION_DENIED"} and code(app.RawDelete, key=b"app:1") == "OK"
+    admin = redis.Redis("127.0.0.1", cluster.port(1), password="secret")
+    admin.execute_command("ACL SETUSER app +flushall")
+    assert dangerous() == {"OK"}
+
     admin.execute_command("ACL SETUSER app off")
     assert (
         code(app.RawGet, key=b"app:1") == code(app.RawGet, context={"region_id": 99}) == code(pd.GetMembers) == "UNAUTHENTICATED"

@@ -347,7 +347,13 @@ impl ActiveCall {
                 }
             }
         };
-        if let Err(forbidden) = request.authorize(login.user()) {
+        let guarded = || match request {
+            Request::Ordered(call) if context.access.guards_dangerous => {
+                ordered::authorize_dangerous_call(login.user(), call)
+            }
+            _ => Ok(()),
+        };
+        if let Err(forbidden) = request.authorize(login.user()).and_then(|()| guarded()) {
             steps.push(self.refused(forbidden.reason(), &forbidden.object, login.user().name()));
             return Err(Denied::Forbidden(forbidden));
         }

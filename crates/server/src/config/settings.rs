@@ -142,6 +142,11 @@ settings! {
         advertise_grpc_raw: Address = "`--grpc-raw`";
         /// Address that is reported to transactional clients, with a default like that of `--advertise-grpc-raw`.
         advertise_grpc_txn: Address = "`--grpc-txn`";
+        /// Let only users who may run `FLUSHALL` delete ranges of ordered keys and raise the safe point.
+        ///
+        /// It covers `TXN SAFEPOINT` too. Set it on every node; see [grpc.md](grpc.md#security).
+        #[arg(hide_short_help = true, num_args = 0..=1, default_missing_value = "on")]
+        grpc_guard_dangerous: Switch as bool = Switch::Off;
     }
 
     "Security" {

@@ -1,11 +1,16 @@
 //! The metrics that the gRPC threads collect.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU64;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use quorate_grpc::{Ending, Memory};
+use quorate_grpc::{Ending, Memory, Unknown};
 use quorate_resp::histogram::Histogram;
+
+/// Clients choose the names of unknown calls and fields. So only this many are logged, each cut to this length.
+const UNKNOWN_NAMES_MAX: usize = 256;
+const NAME_CHARS_MAX: usize = 128;
 
 type Durations = BTreeMap<(&'static str, Ending), Histogram>;
 
@@ -13,13 +18,33 @@ type Durations = BTreeMap<(&'static str, Ending), Histogram>;
 pub(crate) struct Metrics {
     pub(crate) connections_open: AtomicU64,
     pub(crate) connections_refused: AtomicU64,
+    pub(crate) unknown_calls: AtomicU64,
+    pub(crate) unknown_fields: AtomicU64,
     pub(crate) memory: Arc<Memory>,
     durations: Mutex<Durations>,
+    logged_unknown: Mutex<BTreeSet<String>>,
 }
 
 impl Metrics {
     /// The durations of calls, by method and result.
     pub(crate) fn durations(&self) -> MutexGuard<'_, Durations> {
         self.durations.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Counts an unknown call or field, and logs its name the first time.
+    pub(super) fn count_unknown(&self, kind: Unknown, name: &str, client: SocketAddr) {
+        let (counter, text) = match kind {
+            Unknown::Call => (&self.unknown_calls, "unknown gRPC call refused"),
+            Unknown::Field => (
+                &self.unknown_fields,
+                "unknown gRPC field ignored; check whether the client depends on it",
+            ),
+        };
+        counter.fetch_add(1, Relaxed);
+        let name = String::from_iter(name.chars().take(NAME_CHARS_MAX));
+        let mut logged = self.logged_unknown.lock().unwrap_or_else(PoisonError::into_inner);
+        if logged.len() < UNKNOWN_NAMES_MAX && logged.insert(name.clone()) {
+            tracing::warn!(name, %client, "{text}");
+        }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! 1. The node transfers its leaderships, while it keeps serving and forwarding.
 //! 2. It closes its port, and closes each connection as soon as that is idle. Clients go to other nodes, which know the
-//!    new leaders by then.
+//!    new leaders by then. gRPC connections are told to close by GOAWAY.
 //! 3. It stops reading from connections that never become idle, answers what it has read, and closes them.
 //!
 //! Each worker takes these steps, but none closes connections while another leads, and none ends while another has
@@ -101,7 +101,9 @@ impl Reactor {
             return false;
         };
         let under_way = self.store.under_way();
-        let (drained, open) = (self.store.is_drained(), self.connections.open());
+        let grpc = &self.publisher.shared().grpc.connections_open;
+        let open = self.connections.open() + grpc.load(Ordering::Relaxed) as usize;
+        let drained = self.store.is_drained();
         let last_us = port_closed_us + DRAIN_US;
         let is_done =
             under_way == 0 && (open == 0 || now_us >= last_us + LAST_READS_US) && (drained || is_late);
@@ -131,6 +133,7 @@ impl Reactor {
             self.accept();
         }
         self.ports.close(self.poller.registry());
+        self.publisher.shared().is_closing.send_replace(true);
     }
 
     /// The last event-loop turn.

@@ -31,8 +31,8 @@ pub enum Call {
     Timestamps(u32),
     /// The controller's list of stores.
     Stores,
-    /// Allocates a unique id.
-    AllocateId,
+    /// Allocates this many consecutive unique ids, and returns the first.
+    AllocateIds(u32),
     /// Reads the safe point of MVCC garbage collection.
     SafePoint,
     /// Raises the safe point, or holds it back.
@@ -45,7 +45,7 @@ impl Call {
             Self::Read { read, .. } => authorize_read(user, read),
             Self::Write(write) => authorize_write(user, write),
             Self::Locate(_) | Self::Timestamps(_) | Self::Stores | Self::SafePoint => may_look_up(user),
-            Self::AllocateId => may(user, "set", [], None),
+            Self::AllocateIds(_) => may(user, "set", [], None),
             Self::ChangeSafePoint(_) => may_change_safe_point(user),
         }
     }
@@ -72,8 +72,8 @@ impl Call {
             Self::Write(write) => return by_key(write.into()),
             Self::Timestamps(count) => ForwardBody::Read(Query::TxnTimestamps { count }),
             Self::Stores => ForwardBody::Read(Query::Control(ControlQuery::Stores)),
-            Self::AllocateId => {
-                ForwardBody::Write(Op::Control(Box::new(ControlCommand::AllocateIds { count: 1 })))
+            Self::AllocateIds(count) => {
+                ForwardBody::Write(Op::Control(Box::new(ControlCommand::AllocateIds { count })))
             }
             Self::SafePoint => ForwardBody::Read(Query::Control(ControlQuery::SafePoint)),
             Self::ChangeSafePoint(command) => command.into_body(),

@@ -4,8 +4,9 @@
 use bytes::Bytes;
 use quorate_acl::{Denial, Request, Rights, User};
 use quorate_proto::ordered::{Change, KeyRange, OrderedRead, OrderedWrite};
-use quorate_proto::{ForwardBody, Op, Query};
+use quorate_proto::{ControlCommand, ForwardBody, Op, Query, SafePointCommand};
 
+use super::Call;
 use crate::gate::{self, Forbidden};
 
 /// Checks a request with [`authorize_read`] or [`authorize_write`]. Any other read is treated as a request for timestamps, and
@@ -62,6 +63,37 @@ pub fn authorize_write(user: &User, write: &OrderedWrite) -> Result<(), Forbidde
         | Write::Heartbeat { .. } => on_all("set"),
         Write::RaiseSafePoint { .. } | Write::Collect { .. } => may_change_safe_point(user),
     }
+}
+
+/// The additional check of [`Access::guards_dangerous`](crate::Access::guards_dangerous), for a command of the Redis
+/// port. That port has no range deletes.
+///
+/// # Errors
+/// If the request raises the safe point, and the user may not run `FLUSHALL`.
+pub fn authorize_dangerous(user: &User, body: &ForwardBody) -> Result<(), Forbidden> {
+    if let ForwardBody::Write(Op::Control(command)) = body
+        && let ControlCommand::SafePoint(SafePointCommand::Set { to: 1.. }) = **command
+    {
+        return may_destroy(user);
+    }
+    Ok(())
+}
+
+/// Like [`authorize_dangerous`], for a typed call.
+///
+/// # Errors
+/// If the call deletes a range or raises the safe point, and the user may not run `FLUSHALL`.
+pub fn authorize_dangerous_call(user: &User, call: &Call) -> Result<(), Forbidden> {
+    match call {
+        Call::Write(OrderedWrite::RawDeleteRange { .. } | OrderedWrite::DestroyRange { .. })
+        | Call::ChangeSafePoint(SafePointCommand::Set { to: 1.. }) => may_destroy(user),
+        _ => Ok(()),
+    }
+}
+
+/// `FLUSHALL` is the closest of the commands in the category `@dangerous`.
+fn may_destroy(user: &User) -> Result<(), Forbidden> {
+    may(user, "flushall", [], None)
 }
 
 /// Readers and writers alike need regions (shards of ordered keys), timestamps and the safe point.

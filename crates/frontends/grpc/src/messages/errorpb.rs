@@ -15,7 +15,13 @@ pub(crate) struct Error {
     pub(crate) epoch_not_match: Option<EpochNotMatch>,
     #[prost(message, tag = "8")]
     pub(crate) store_not_match: Option<StoreNotMatch>,
+    #[prost(message, tag = "9")]
+    pub(crate) raft_entry_too_large: Option<RaftEntryTooLarge>,
 }
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct RaftEntryTooLarge {}
 
 #[derive(prost::Message)]
 #[prost(skip_debug)]

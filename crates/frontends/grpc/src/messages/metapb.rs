@@ -6,7 +6,7 @@ pub(crate) mod StoreState {
     pub(crate) const Tombstone: i32 = 2;
 }
 
-#[derive(prost::Message)]
+#[derive(Clone, prost::Message)]
 #[prost(skip_debug)]
 pub(crate) struct Region {
     #[prost(uint64, tag = "1")]
@@ -21,7 +21,7 @@ pub(crate) struct Region {
     pub(crate) peers: Vec<Peer>,
 }
 
-#[derive(prost::Message)]
+#[derive(Clone, prost::Message)]
 #[prost(skip_debug)]
 pub(crate) struct RegionEpoch {
     #[prost(uint64, tag = "1")]
@@ -30,7 +30,7 @@ pub(crate) struct RegionEpoch {
     pub(crate) version: u64,
 }
 
-#[derive(prost::Message)]
+#[derive(Clone, prost::Message)]
 #[prost(skip_debug)]
 pub(crate) struct Peer {
     #[prost(uint64, tag = "1")]
@@ -39,7 +39,7 @@ pub(crate) struct Peer {
     pub(crate) store_id: u64,
 }
 
-#[derive(prost::Message)]
+#[derive(Clone, prost::Message)]
 #[prost(skip_debug)]
 pub(crate) struct Store {
     #[prost(uint64, tag = "1")]
@@ -48,4 +48,6 @@ pub(crate) struct Store {
     pub(crate) address: String,
     #[prost(int32, tag = "3")]
     pub(crate) state: i32,
+    #[prost(string, tag = "5")]
+    pub(crate) version: String,
 }

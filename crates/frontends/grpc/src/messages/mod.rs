@@ -10,6 +10,7 @@ pub(crate) mod errorpb;
 pub(crate) mod etcdserverpb;
 pub(crate) mod health;
 pub(crate) mod kvrpcpb;
+pub(crate) mod meta_storagepb;
 pub(crate) mod metapb;
 pub(crate) mod pdpb;
 pub(crate) mod tinykvpb;

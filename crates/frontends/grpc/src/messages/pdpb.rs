@@ -123,6 +123,50 @@ pub(crate) struct GetRegionResponse {
 
 #[derive(prost::Message)]
 #[prost(skip_debug)]
+pub(crate) struct Region {
+    #[prost(message, tag = "1")]
+    pub(crate) region: Option<super::metapb::Region>,
+    #[prost(message, tag = "2")]
+    pub(crate) leader: Option<super::metapb::Peer>,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct QueryRegionRequest {
+    #[prost(message, tag = "1")]
+    pub(crate) header: Option<RequestHeader>,
+    #[prost(uint64, repeated, tag = "3")]
+    pub(crate) ids: Vec<u64>,
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub(crate) keys: Vec<bytes::Bytes>,
+    #[prost(bytes = "bytes", repeated, tag = "5")]
+    pub(crate) prev_keys: Vec<bytes::Bytes>,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct QueryRegionResponse {
+    #[prost(message, tag = "1")]
+    pub(crate) header: Option<ResponseHeader>,
+    #[prost(uint64, repeated, tag = "2")]
+    pub(crate) key_id_map: Vec<u64>,
+    #[prost(uint64, repeated, tag = "3")]
+    pub(crate) prev_key_id_map: Vec<u64>,
+    #[prost(message, repeated, tag = "4")]
+    pub(crate) regions_by_id: Vec<RegionById>,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct RegionById {
+    #[prost(uint64, tag = "1")]
+    pub(crate) key: u64,
+    #[prost(message, tag = "2")]
+    pub(crate) value: Option<Region>,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
 pub(crate) struct ScanRegionsRequest {
     #[prost(message, tag = "1")]
     pub(crate) header: Option<RequestHeader>,
@@ -143,6 +187,62 @@ pub(crate) struct ScanRegionsResponse {
     pub(crate) region_metas: Vec<super::metapb::Region>,
     #[prost(message, repeated, tag = "3")]
     pub(crate) leaders: Vec<super::metapb::Peer>,
+    #[prost(message, repeated, tag = "4")]
+    pub(crate) regions: Vec<Region>,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct SplitRegionsRequest {
+    #[prost(message, tag = "1")]
+    pub(crate) header: Option<RequestHeader>,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub(crate) split_keys: Vec<bytes::Bytes>,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct SplitRegionsResponse {
+    #[prost(message, tag = "1")]
+    pub(crate) header: Option<ResponseHeader>,
+    #[prost(uint64, tag = "2")]
+    pub(crate) finished_percentage: u64,
+    #[prost(uint64, repeated, tag = "3")]
+    pub(crate) regions_id: Vec<u64>,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct ScatterRegionRequest {
+    #[prost(message, tag = "1")]
+    pub(crate) header: Option<RequestHeader>,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct ScatterRegionResponse {
+    #[prost(message, tag = "1")]
+    pub(crate) header: Option<ResponseHeader>,
+    #[prost(uint64, tag = "2")]
+    pub(crate) finished_percentage: u64,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct GetOperatorRequest {
+    #[prost(message, tag = "1")]
+    pub(crate) header: Option<RequestHeader>,
+    #[prost(uint64, tag = "2")]
+    pub(crate) region_id: u64,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct GetOperatorResponse {
+    #[prost(message, tag = "1")]
+    pub(crate) header: Option<ResponseHeader>,
+    #[prost(uint64, tag = "2")]
+    pub(crate) region_id: u64,
 }
 
 #[derive(prost::Message)]
@@ -216,6 +316,8 @@ pub(crate) struct BootstrapResponse {
 pub(crate) struct AllocIDRequest {
     #[prost(message, tag = "1")]
     pub(crate) header: Option<RequestHeader>,
+    #[prost(uint32, tag = "2")]
+    pub(crate) count: u32,
 }
 
 #[derive(prost::Message)]
@@ -225,6 +327,8 @@ pub(crate) struct AllocIDResponse {
     pub(crate) header: Option<ResponseHeader>,
     #[prost(uint64, tag = "2")]
     pub(crate) id: u64,
+    #[prost(uint32, tag = "3")]
+    pub(crate) count: u32,
 }
 
 #[derive(prost::Message)]
@@ -281,4 +385,117 @@ pub(crate) struct UpdateGCSafePointResponse {
     pub(crate) header: Option<ResponseHeader>,
     #[prost(uint64, tag = "2")]
     pub(crate) new_safe_point: u64,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct KeyspaceScope {
+    #[prost(uint32, tag = "1")]
+    pub(crate) keyspace_id: u32,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct GetGCStateRequest {
+    #[prost(message, tag = "1")]
+    pub(crate) header: Option<RequestHeader>,
+    #[prost(message, tag = "2")]
+    pub(crate) keyspace_scope: Option<KeyspaceScope>,
+    #[prost(bool, tag = "3")]
+    pub(crate) exclude_gc_barriers: bool,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct GCState {
+    #[prost(uint64, tag = "3")]
+    pub(crate) txn_safe_point: u64,
+    #[prost(uint64, tag = "4")]
+    pub(crate) gc_safe_point: u64,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct GetGCStateResponse {
+    #[prost(message, tag = "1")]
+    pub(crate) header: Option<ResponseHeader>,
+    #[prost(message, tag = "2")]
+    pub(crate) gc_state: Option<GCState>,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct AdvanceSafePointRequest {
+    #[prost(message, tag = "1")]
+    pub(crate) header: Option<RequestHeader>,
+    #[prost(message, tag = "2")]
+    pub(crate) keyspace_scope: Option<KeyspaceScope>,
+    #[prost(uint64, tag = "3")]
+    pub(crate) target: u64,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct AdvanceSafePointResponse {
+    #[prost(message, tag = "1")]
+    pub(crate) header: Option<ResponseHeader>,
+    #[prost(uint64, tag = "2")]
+    pub(crate) old_safe_point: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) new_safe_point: u64,
+    #[prost(string, tag = "4")]
+    pub(crate) blocker_description: String,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct SetGCBarrierRequest {
+    #[prost(message, tag = "1")]
+    pub(crate) header: Option<RequestHeader>,
+    #[prost(message, tag = "2")]
+    pub(crate) keyspace_scope: Option<KeyspaceScope>,
+    #[prost(string, tag = "3")]
+    pub(crate) barrier_id: String,
+    #[prost(uint64, tag = "4")]
+    pub(crate) barrier_ts: u64,
+    #[prost(int64, tag = "5")]
+    pub(crate) ttl_seconds: i64,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct GCBarrierInfo {
+    #[prost(string, tag = "1")]
+    pub(crate) barrier_id: String,
+    #[prost(uint64, tag = "2")]
+    pub(crate) barrier_ts: u64,
+    #[prost(int64, tag = "3")]
+    pub(crate) ttl_seconds: i64,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct SetGCBarrierResponse {
+    #[prost(message, tag = "1")]
+    pub(crate) header: Option<ResponseHeader>,
+    #[prost(message, tag = "2")]
+    pub(crate) new_barrier_info: Option<GCBarrierInfo>,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct DeleteGCBarrierRequest {
+    #[prost(message, tag = "1")]
+    pub(crate) header: Option<RequestHeader>,
+    #[prost(message, tag = "2")]
+    pub(crate) keyspace_scope: Option<KeyspaceScope>,
+    #[prost(string, tag = "3")]
+    pub(crate) barrier_id: String,
+}
+
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+pub(crate) struct DeleteGCBarrierResponse {
+    #[prost(message, tag = "1")]
+    pub(crate) header: Option<ResponseHeader>,
 }

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use quorate_acl::{Change, Digest, Login, SlowHash};
+use quorate_api::ordered::authorize_dangerous;
 use quorate_api::{Access, Admission, Attempt, CUT_OFF, Denied, Forbidden, Refusal};
 use quorate_store::{RequestId, Standing};
 
@@ -15,7 +16,7 @@ use super::input::Stage;
 use super::{ClientContext, ClientSession, PendingAction};
 use crate::commands::permissions::{self, Refused};
 use crate::commands::table::CommandSpec;
-use crate::commands::{client, once};
+use crate::commands::{client, once, ordered};
 use crate::failure::Text;
 use crate::wire::Args;
 
@@ -200,6 +201,12 @@ impl ClientSession {
             };
         };
         let forbidden = match permissions::check(login.user(), spec, args) {
+            Ok(()) if ctx.node.access.guards_dangerous && ordered::is_ordered(spec) => {
+                match ordered::body(args).map(|body| authorize_dangerous(login.user(), &body)) {
+                    Ok(Err(forbidden)) => forbidden,
+                    _ => return Ok(()),
+                }
+            }
             Ok(()) => return Ok(()),
             Err(Refused::SortOption(option)) => {
                 return Err(format!(

@@ -119,15 +119,49 @@ impl Diagnosis {
             redaction::words(&args, WORDS_MAX, WORD_BYTES_MAX),
             redaction::outline(&args).into(),
         );
-        let mut entries = lock(&self.slow_log.entries);
         let command = SlowCommand {
-            id: entries.next_id,
+            id: 0,
             wall_ms,
             took_us: slow.took_us,
             client: text(|session| session.peer().as_bytes()),
             name: text(|session| session.identity.label(Label::Name)),
             outline,
         };
+        self.keep_slow(command, words);
+    }
+
+    /// Logs a slow gRPC call, with its first key and the client name `grpc`.
+    #[cold]
+    pub fn log_slow_call(
+        &self,
+        method: &str,
+        key: Option<&[u8]>,
+        client: String,
+        took_us: u64,
+        wall_ms: u64,
+    ) {
+        let outline = key.map_or(method.to_owned(), |key| {
+            format!("{method} {}", redaction::key(key))
+        });
+        let command = SlowCommand {
+            id: 0,
+            wall_ms,
+            took_us,
+            client: client.into(),
+            name: Bytes::from_static(b"grpc"),
+            outline: outline.into(),
+        };
+        let words = [Some(method.as_bytes()), key].into_iter().flatten();
+        self.keep_slow(
+            command,
+            words.map(|word| redaction::cut(word, WORD_BYTES_MAX)).collect(),
+        );
+    }
+
+    /// Gives an entry the next id, and keeps it.
+    fn keep_slow(&self, mut command: SlowCommand, words: Vec<Vec<u8>>) {
+        let mut entries = lock(&self.slow_log.entries);
+        command.id = entries.next_id;
         entries.next_id += 1;
         entries.kept.push_front((command, words));
         entries.kept.truncate(self.slow_log.length_max.get() as usize);
