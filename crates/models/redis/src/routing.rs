@@ -15,12 +15,7 @@ pub fn longest_key(body: &ForwardBody) -> usize {
         }
         ForwardBody::Write(op) => op.keys().map(Bytes::len).max().unwrap_or(0),
         ForwardBody::Manage(_) => 0,
-        ForwardBody::Read(Query::Run(run) | Query::RunIn(RunIn { run, .. })) => {
-            run.keys.iter().map(Bytes::len).max().unwrap_or(0)
-        }
-        ForwardBody::Read(Query::Wait(wait)) => wait.run.keys.iter().map(Bytes::len).max().unwrap_or(0),
-        ForwardBody::Read(Query::OptimisticRead(read)) => read.keys.iter().map(Bytes::len).max().unwrap_or(0),
-        ForwardBody::Read(query) => key_of_query(query).map_or(0, Bytes::len),
+        ForwardBody::Read(query) => keys_of_query(query).iter().map(Bytes::len).max().unwrap_or(0),
     }
 }
 
@@ -81,16 +76,20 @@ pub fn slot_of_query(query: &Query) -> Option<u16> {
 
 /// The first key of a read; `None` if it names no key.
 pub fn key_of_query(query: &Query) -> Option<&Bytes> {
+    keys_of_query(query).first()
+}
+
+/// The keys that a read names.
+pub fn keys_of_query(query: &Query) -> &[Bytes] {
     match query {
         Query::Get { key }
         | Query::Exists { key }
         | Query::StrLen { key }
         | Query::GetRange { key, .. }
-        | Query::Deadline { key } => Some(key),
-        Query::Run(run) => run.keys.first(),
-        Query::RunIn(run_in) => run_in.run.keys.first(),
-        Query::Wait(wait) => wait.run.keys.first(),
-        Query::OptimisticRead(read) => read.keys.first(),
+        | Query::Deadline { key } => std::slice::from_ref(key),
+        Query::Run(run) | Query::RunIn(RunIn { run, .. }) => &run.keys,
+        Query::Wait(wait) => &wait.run.keys,
+        Query::OptimisticRead(read) => &read.keys,
         Query::Scan { .. }
         | Query::ScanIn(_)
         | Query::Listing { .. }
@@ -110,6 +109,6 @@ pub fn key_of_query(query: &Query) -> Option<&Bytes> {
         | Query::Replicas { .. }
         | Query::KillScript
         | Query::ReadIndex
-        | Query::Barrier => None,
+        | Query::Barrier => &[],
     }
 }

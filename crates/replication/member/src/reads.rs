@@ -88,6 +88,18 @@ impl<R> Reads<R> {
         self.confirmed.entry(index).or_default().push(read);
     }
 
+    /// Lets the chosen reads wait for no more than `index`. It affects only reads that need no round any more.
+    pub fn shorten_waits(&mut self, index: Index, which: impl Fn(&R) -> bool) {
+        for (later, mut reads) in self.confirmed.split_off(&index.next()) {
+            for read in reads.extract_if(.., |read| which(read)) {
+                self.wait_for(index, read);
+            }
+            if !reads.is_empty() {
+                self.confirmed.insert(later, reads);
+            }
+        }
+    }
+
     /// Takes reads that can be answered once `applied` is applied. Call it until it returns `None`, because answering a
     /// read may add others.
     pub fn take_ready(&mut self, applied: Index) -> Option<Vec<R>> {

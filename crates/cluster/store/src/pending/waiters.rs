@@ -87,6 +87,8 @@ pub(crate) struct PendingRead {
     pub(crate) bytes_max: Option<u32>,
     /// Whether earlier requests of the read's connection were in flight when it arrived.
     pub(crate) in_order: bool,
+    /// Whether the read waits for other connections' writes to its keys, which it may give up (R8).
+    pub(crate) is_wait_optional: bool,
     /// The latest wall-clock time by which the read checks expiry.
     pub(crate) wall_ms_max: u64,
     /// Whether the read had to wait for a write after it was first served, usually the removal of an expired key (T2).
@@ -107,6 +109,7 @@ impl PendingRead {
     pub(crate) fn overtakable(mut self, wall_ms: u64) -> Self {
         self.keep_time(wall_ms);
         self.bytes_max = None;
+        self.is_wait_optional = false;
         self
     }
 }

@@ -30,6 +30,10 @@ use super::waiters::{PendingRead, QueuedWrite, Waiter};
 /// tick for the answer to reach the client's node.
 const MARGIN_TICKS: u64 = 2;
 
+/// How long a read waits for other connections' writes to its keys (R8). It is longer than a commit takes between
+/// continents, and short enough that reads go on while writes stall.
+const OPTIONAL_WAIT_US: u64 = 250_000;
+
 /// A request that waits at a leader. Nothing of it is in the log.
 #[derive(Debug)]
 pub(crate) enum Waiting {
@@ -137,6 +141,13 @@ impl Waiting {
 impl PendingRead {
     pub(crate) fn has_expired(&self, timeouts: Timeouts) -> bool {
         timeouts.has_expired(self.since_us, self.deadline_us)
+    }
+
+    /// Whether the read should be served without the writes that it waits for (R8).
+    pub(crate) fn has_waited_enough(&self, timeouts: Timeouts) -> bool {
+        self.is_wait_optional
+            && (timeouts.now_us >= self.since_us + OPTIONAL_WAIT_US
+                || timeouts.expires_soon(self.since_us, self.deadline_us))
     }
 }
 

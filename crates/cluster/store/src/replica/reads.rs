@@ -7,7 +7,7 @@
 //! 1. `requests::follower_choice` sends the read to a follower, if the client allows that. The follower's request for a
 //!    read index comes here like any other read.
 //! 2. The model's sequencer may make the read wait for locks, or for earlier requests of its connection.
-//! 3. The policy confirms the leadership.
+//! 3. The policy confirms the leadership. Meanwhile the read waits for earlier writes to its keys, but not for long (R8).
 //! 4. `store::read_queue` reads the rows: on the reactor, or in a job if they are many or not in memory.
 //!
 //! Codes such as R5 name rules in `docs/internals/rules.md`.
@@ -32,15 +32,33 @@ pub(crate) enum ReadPolicy {
     ReadIndex(Index),
 }
 
+impl ReadPolicy {
+    /// The same policy, but `index` must be applied too.
+    fn after(self, index: Index) -> Self {
+        match self {
+            Self::Local => Self::LocalAfter(index),
+            Self::LocalAfter(own) => Self::LocalAfter(own.max(index)),
+            Self::ReadIndex(own) => Self::ReadIndex(own.max(index)),
+        }
+    }
+}
+
 impl Replica {
+    /// Whether the leadership is certain without a round of heartbeats.
+    #[inline(always)]
+    fn is_confirmed(&self, host: &Host, times: Times) -> bool {
+        host.options.leases
+            && match self.descriptor.membership.members[..] {
+                // The only member cannot be deposed. If it hibernates, a round wakes it, so that its load is reported.
+                [_] => self.applied.term == self.raft.term() && !self.is_asleep(),
+                _ => self.holds_lease(host.options.lease_us(), times.mono_us),
+            }
+    }
+
     /// The policy for a read at this leader. `in_order` says that the read must not overtake earlier requests.
     #[inline(always)]
     pub(crate) fn read_policy(&self, host: &Host, times: Times, query: &Query, in_order: bool) -> ReadPolicy {
-        let is_confirmed = match self.descriptor.membership.members[..] {
-            // The only member cannot be deposed. If it hibernates, a round wakes it, so that its load is reported.
-            [_] => self.applied.term == self.raft.term() && !self.is_asleep(),
-            _ => self.holds_lease(host.options.lease_us(), times.mono_us),
-        };
+        let is_confirmed = self.is_confirmed(host, times);
         // The earlier requests are writes up to the last index, and reads that wait for no more than that, or for a round.
         let after = if in_order {
             self.last_taken()
@@ -48,7 +66,7 @@ impl Replica {
             self.shown_by_followers()
         };
         let follows_round = in_order && self.raft.reads().awaits_round();
-        if !(is_confirmed && host.options.leases) || follows_round || model::needs_quorum(query) {
+        if !is_confirmed || follows_round || model::needs_quorum(query) {
             // Applying earlier writes would not confirm the leadership: their acknowledgements may be older than the read.
             ReadPolicy::ReadIndex(after)
         } else if after <= self.applied.index {
@@ -65,9 +83,15 @@ impl Replica {
         host: &mut Host,
         times: Times,
         in_order: bool,
-        read: PendingRead,
+        mut read: PendingRead,
     ) -> Option<PendingRead> {
-        match self.read_policy(host, times, &read.query, in_order) {
+        let mut policy = self.read_policy(host, times, &read.query, in_order);
+        // A read that is in order waits for the whole log anyway.
+        if !in_order && let Some(index) = self.logged_write(&read.query) {
+            read.is_wait_optional = true;
+            policy = policy.after(index);
+        }
+        match policy {
             ReadPolicy::Local => {
                 self.count_leased_read(host);
                 return Some(read);
@@ -84,6 +108,42 @@ impl Replica {
             }
         }
         None
+    }
+
+    /// R8: the index of the last unapplied entry that writes a key of this read.
+    #[inline]
+    pub(crate) fn logged_write(&self, query: &Query) -> Option<Index> {
+        let index = self.model.sequencer()?.logged_write(query, self.applied.index)?;
+        // Writes that Raft has refused never got their index.
+        Some(index.min(self.last_taken())).filter(|index| *index > self.applied.index)
+    }
+
+    /// R8: whether a write to a key of this read waits in the sequencer.
+    #[inline]
+    pub(crate) fn has_queued_write(&self, query: &Query) -> bool {
+        (self.model.sequencer()).is_some_and(|sequencer| sequencer.has_queued_write(query))
+    }
+
+    /// R8: lets the reads that have waited long enough for other connections' writes go on without them. They still wait
+    /// for all that linearizability requires.
+    pub(crate) fn give_up_optional_waits(&mut self, host: &mut Host, times: Times) {
+        let timeouts = host.timeouts(times);
+        let has_waited = |read: &PendingRead| read.has_waited_enough(timeouts);
+        let queued = self
+            .model
+            .sequencer_mut()
+            .map(|sequencer| sequencer.take_reads(has_waited));
+        for read in queued.into_iter().flatten() {
+            if let Some(read) = self.take_read(host, times, false, read) {
+                self.raft.reads_mut().wait_for(self.applied.index, read);
+            }
+        }
+        let required = if self.is_confirmed(host, times) {
+            self.shown_by_followers()
+        } else {
+            self.raft.commit()
+        };
+        self.raft.reads_mut().shorten_waits(required, has_waited);
     }
 
     /// R5: a follower with a faster disk may have applied all that is committed, and shown it.

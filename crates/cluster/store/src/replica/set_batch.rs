@@ -45,7 +45,7 @@ impl Replica {
         self.writes.set_batch.sets.add(slot, set, times.wall_ms);
         let index = self.last_taken();
         if let Some(sequencer) = self.model.sequencer_mut() {
-            sequencer.set_proposed(set.key, index);
+            sequencer.set_proposed(set.key, index, self.applied.index);
         }
     }
 

@@ -129,7 +129,7 @@ impl Replica {
         self.writes.new.shrink_to_fit();
         self.writes.set_batch.sets.free_buffer();
         if let Some(sequencer) = self.model.sequencer_mut() {
-            sequencer.free_buffers();
+            sequencer.free_buffers(self.applied.index);
         }
     }
 

@@ -39,6 +39,8 @@ impl FastPath for Store {
         if !is_next
             || replica.read_policy(host, times, query, false) != ReadPolicy::Local
             || replica.intercepts_read(query, false)
+            || replica.logged_write(query).is_some()
+            || replica.has_queued_write(query)
         {
             return None;
         }

@@ -71,19 +71,23 @@ impl Store {
                 manage(&mut self.host, &mut self.shards, times, at, &command, write)
             }
             ForwardBody::Read(query) => {
-                let read = PendingRead {
+                let mut read = PendingRead {
                     waiter,
                     since_us: times.mono_us,
                     deadline_us,
                     query,
                     bytes_max,
                     in_order,
+                    is_wait_optional: false,
                     wall_ms_max: u64::MAX,
                     has_awaited_write: false,
                     request,
                 };
-                if self.shards[at].intercepts_read(&read.query, in_order) {
-                    self.shards[at].enqueue(&mut self.host, Waiting::Read(read));
+                let replica = &mut self.shards[at];
+                let must_wait = replica.intercepts_read(&read.query, in_order);
+                read.is_wait_optional = !must_wait && replica.has_queued_write(&read.query);
+                if must_wait || read.is_wait_optional {
+                    replica.enqueue(&mut self.host, Waiting::Read(read));
                     return Ok(());
                 }
                 self.lead_read(times, at, in_order, read)

@@ -35,7 +35,7 @@ impl Store {
             });
             match released.flatten() {
                 None => return Ok(()),
-                Some(Released::Read(read)) => self.lead_read(times, at, true, read)?,
+                Some(Released::Read(read)) => self.lead_read(times, at, !read.is_wait_optional, read)?,
                 Some(Released::Write(queued)) => self.take_queued(times, at, queued)?,
                 Some(Released::Urgent(queued)) => {
                     self.take_queued(times, at, queued)?;

@@ -30,6 +30,10 @@ impl Store {
         for nth in 0..self.shards.awake_indexes().len() {
             let at = self.shards.awake_indexes()[nth];
             self.tick_core(times, at)?;
+            if self.shards[at].serves() {
+                self.shards[at].give_up_optional_waits(&mut self.host, times);
+                self.serve_applied(times, at)?;
+            }
             let (host, shards) = (&mut self.host, &mut self.shards);
             shards[at].lag_tick(host.options.election_ticks, |store| host.peers.is_up(store));
             shards[at].backlog_tick(host, times);

@@ -77,6 +77,7 @@ mod session_streams;
 #[path = "../../../../cluster/store/tests/store"]
 #[allow(dead_code, reason = "other tests use the rest")]
 mod store {
+    pub(crate) mod arrival_order;
     mod cluster;
     pub(crate) mod converting;
     pub(crate) mod fast_path;
@@ -126,6 +127,7 @@ fn store_scenes() -> Vec<store::scene::Named> {
         store::fast_path::SCENES,
         store::converting::SCENES,
         store::waiting::SCENES,
+        store::arrival_order::SCENES,
     ]
     .concat()
 }

@@ -69,8 +69,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "V2: an EXEC is judged before a SET of its watched key is applied",
         suite: "holds",
         check: "a bundled set breaks",
-        file: "crates/cluster/store/src/replica/set_batch.rs",
-        original: "`sequencer.set_proposed(set.key, index)`;",
+        file: "crates/cluster/store/src/model/redis/sequencer.rs",
+        original: "`self.watches.doubt(key, index.0)`;",
         replacement: "()",
     },
     Mutant {

@@ -2,6 +2,7 @@
 //! replaces.
 
 mod applies;
+mod arrival_order;
 mod batches;
 mod clients;
 mod consensus;
@@ -117,6 +118,7 @@ pub fn mutants() -> Vec<Mutant> {
         trees::MUTANTS,
         followers::MUTANTS,
         read_jobs::MUTANTS,
+        arrival_order::MUTANTS,
         panics::MUTANTS,
         holds::MUTANTS,
         health::MUTANTS,

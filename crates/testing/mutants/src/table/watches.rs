@@ -59,7 +59,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "V2: EXEC is judged while a write of its key is proposed and not applied",
         suite: "scenes",
         check: "a command has the reply that the scene expects",
-        file: "crates/cluster/store/src/model/redis/watching.rs",
+        file: "crates/cluster/store/src/model/redis/sequencer.rs",
         original: "if `!self.watches.is_empty()` { self.watches.proposed(",
         replacement: "false",
     },

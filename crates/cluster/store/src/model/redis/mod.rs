@@ -1,5 +1,5 @@
-//! The Redis data model's state at a replica. The crate `keyspace` implements the commands; this module has what a
-//! replica needs around them.
+//! The Redis data model's state at a replica. The crate `quorate-model-redis` implements the commands; this module has
+//! what a replica needs around them.
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -10,6 +10,7 @@
 //! | `conversion` | migrating large keys from older encodings |
 //! | `sequencer` | concurrency control at the leader: which requests wait, and for what |
 //! | `queue` | the requests that wait for scripts (rules X) |
+//! | `written_keys` | which keys have a write under way, for reads that must follow it (R8) |
 //! | `rounds`, `round`, `chains` | running scripts |
 //! | `waits`, `waking`, `dry_run`, `reservations` | blocked clients, at the leader (rules W) |
 //! | `blocked` | a blocked client, at its own node |
@@ -49,6 +50,7 @@ mod sweeps;
 mod waits;
 mod waking;
 pub(super) mod watching;
+mod written_keys;
 
 use std::collections::BTreeMap;
 

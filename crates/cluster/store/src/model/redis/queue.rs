@@ -10,8 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use quorate_proto::Query;
 use quorate_raft::{Index, Term};
 
+use super::written_keys::WrittenKeys;
 use crate::pending::waiters::{PendingRead, QueuedWrite};
 use crate::pending::waiting::{Timeouts, Waiting};
 use crate::time::Times;
@@ -40,6 +42,8 @@ pub(crate) struct Queue {
     pub(super) reads: VecDeque<(u64, PendingRead)>,
     /// The number of writes that have ever entered the queue.
     pub(super) came: u64,
+    /// The keys of the queued writes. A write's position is the value of `came` after it has entered.
+    written: WrittenKeys,
 }
 
 impl Queue {
@@ -59,10 +63,35 @@ impl Queue {
         match request {
             Waiting::Read(read) => self.reads.push_back((self.came, read)),
             Waiting::Write(write) => {
+                self.written.add_all(write.op.keys(), self.came + 1, self.left());
                 self.writes.push_back(write);
                 self.came += 1;
             }
         }
+    }
+
+    /// The number of writes that have left the queue.
+    fn left(&self) -> u64 {
+        let queued = self.writes.len() + self.running.as_ref().map_or(0, |round| round.writes.len());
+        self.came - queued as u64
+    }
+
+    /// Whether a queued write names a key of this read.
+    #[inline]
+    pub(super) fn writes_key_of(&self, query: &Query) -> bool {
+        self.is_busy() && self.written.last_write(query, self.left()).is_some()
+    }
+
+    /// Takes out the chosen reads, wherever they are in the queue.
+    pub(super) fn take_reads(&mut self, which: impl Fn(&PendingRead) -> bool) -> Vec<PendingRead> {
+        let taken = extract(&mut self.reads, |(_, read)| which(read));
+        taken.into_iter().map(|(_, read)| read).collect()
+    }
+
+    pub(super) fn free_buffers(&mut self) {
+        self.writes.shrink_to_fit();
+        self.reads.shrink_to_fit();
+        self.written.free_buffers(self.left());
     }
 
     /// Takes out the requests that have timed out, also from the running round.
@@ -105,8 +134,7 @@ impl Queue {
 
     /// Takes out the next read, if all writes before it have left.
     pub(crate) fn next_read(&mut self) -> Option<PendingRead> {
-        let queued = self.writes.len() + self.running.as_ref().map_or(0, |round| round.writes.len());
-        if self.reads.front()?.0 > self.came - queued as u64 {
+        if self.reads.front()?.0 > self.left() {
             return None;
         }
         self.reads.pop_front().map(|(_, read)| read)

@@ -170,6 +170,10 @@ impl Sequencer {
         for ((ran, verdicts), mut queued) in effects.into_iter().zip(round.verdicts).zip(&mut writes) {
             queued.op.watched_mut().clone_from_slice(&verdicts);
             if let Some(ran) = ran {
+                // The effects name rows, so the script's keys are noted here (R8).
+                let index = shard.last_taken().next().0 + proposals.writes.len() as u64;
+                self.logged
+                    .add_all(queued.op.keys(), index, shard.applied.index.0);
                 queued.op = Op::Ran(Box::new(ran));
             }
             proposals.writes.push(queued);

@@ -22,7 +22,7 @@
 use quorate_model_redis::scripts::scripted;
 use quorate_model_redis::watches::Watches;
 use quorate_proto::{Answer, Op, Outcome, Query};
-use quorate_raft::Term;
+use quorate_raft::{Index, Term};
 use quorate_storage::engine::EngineError;
 
 use super::chains::BrokenChains;
@@ -30,8 +30,9 @@ use super::participant::locks::SlotLocks;
 use super::participant::optimistic_reads::OptimisticReads;
 use super::queue::Queue;
 use super::waits::Waits;
+use super::written_keys::WrittenKeys;
 use crate::model::context::ShardState;
-use crate::pending::waiters::Waiter;
+use crate::pending::waiters::{PendingRead, Waiter};
 use crate::pending::waiting::{Interruption, Timeouts, Waiting};
 use crate::time::Times;
 
@@ -45,6 +46,8 @@ pub(crate) struct Sequencer {
     pub(super) watches: Watches,
     /// The term in which this replica led when `watches` was created.
     pub(super) watches_term: Option<Term>,
+    /// The keys of the writes in the Raft log, with their indexes.
+    pub(super) logged: WrittenKeys,
     /// The store drains this after each call that may end a request.
     pub(crate) output: Output,
 }
@@ -94,6 +97,43 @@ impl Sequencer {
         in_order && !self.queue.is_empty() || self.locks_intercept_read(shard, query)
     }
 
+    /// A write goes into the log at the next index. Until it is applied, reads of its keys wait for it (R8), and their
+    /// watches are in doubt (V2).
+    #[inline]
+    pub(in crate::model) fn proposed(&mut self, shard: &ShardState<'_>, op: &Op) {
+        let index = shard.last_taken().next();
+        self.logged.add_all(op.keys(), index.0, shard.applied.index.0);
+        if !self.watches.is_empty() {
+            self.watches.proposed(op, index.0);
+        }
+    }
+
+    /// Like [`Sequencer::proposed`], for a SET of `key` that goes into the SET batch at `index`.
+    #[inline]
+    pub(crate) fn set_proposed(&mut self, key: &[u8], index: Index, applied: Index) {
+        self.logged.add(key, index.0, applied.0);
+        if !self.watches.is_empty() {
+            self.watches.doubt(key, index.0);
+        }
+    }
+
+    /// R8: the index of the last unapplied entry that writes a key of this read.
+    #[inline]
+    pub(crate) fn logged_write(&self, query: &Query, applied: Index) -> Option<Index> {
+        self.logged.last_write(query, applied.0).map(Index)
+    }
+
+    /// R8: whether a write to a key of this read waits in the main queue.
+    #[inline]
+    pub(crate) fn has_queued_write(&self, query: &Query) -> bool {
+        self.queue.writes_key_of(query)
+    }
+
+    /// Takes the chosen reads out of the main queue.
+    pub(crate) fn take_reads(&mut self, which: impl Fn(&PendingRead) -> bool) -> Vec<PendingRead> {
+        self.queue.take_reads(which)
+    }
+
     /// Whether [`Sequencer::release`] may have something.
     #[inline]
     pub(crate) fn may_release(&self) -> bool {
@@ -126,12 +166,14 @@ impl Sequencer {
             output.interrupt(self.queue.take_all(), cause);
             output.interrupt(self.waits.reservations.take_all().map(Waiting::Write), cause);
             output.interrupt(self.locks.take_all(), cause);
+            // Another leader may replace the entries, and put others at their indexes.
+            self.logged = WrittenKeys::default();
         }
         output.interrupt(self.waits.take_all().map(Waiting::Read), cause);
     }
 
-    pub(crate) fn free_buffers(&mut self) {
-        self.queue.writes.shrink_to_fit();
-        self.queue.reads.shrink_to_fit();
+    pub(crate) fn free_buffers(&mut self, applied: Index) {
+        self.queue.free_buffers();
+        self.logged.free_buffers(applied.0);
     }
 }

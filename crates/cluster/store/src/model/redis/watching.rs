@@ -7,7 +7,6 @@
 
 use quorate_model_redis::watches::{self, BYTES_MAX, Origin, Watches};
 use quorate_proto::{Answer, Op, Query};
-use quorate_raft::Index;
 
 use super::sequencer::Sequencer;
 use crate::model::context::ShardState;
@@ -59,22 +58,6 @@ impl Sequencer {
         };
         self.own_watches(shard)
             .watch(asked, &answer, origin_of(shard, times))
-    }
-
-    /// V2: a write goes into the log at the next index. The watches of its keys are in doubt until it is applied.
-    #[inline]
-    pub(in crate::model) fn proposed(&mut self, shard: &ShardState<'_>, op: &Op) {
-        if !self.watches.is_empty() {
-            self.watches.proposed(op, shard.last_taken().next().0);
-        }
-    }
-
-    /// V2: a SET of `key` goes into the SET batch at `index`.
-    #[inline]
-    pub(crate) fn set_proposed(&mut self, key: &[u8], index: Index) {
-        if !self.watches.is_empty() {
-            self.watches.doubt(key, index.0);
-        }
     }
 
     /// Whether this write's watches can be checked: every entry that may break one is applied (V2).

@@ -1,0 +1,51 @@
+//! Mutants of the rule that a read waits for earlier writes to its keys (R8 in docs/internals/rules.md).
+
+use super::Mutant;
+
+const BASE: Mutant = Mutant {
+    area: "reads",
+    name: "",
+    breaks: "",
+    suite: "holds",
+    check: "",
+    file: "crates/cluster/store/src/replica/reads.rs",
+    original: "",
+    replacement: "",
+};
+
+pub(super) const MUTANTS: &[Mutant] = &[
+    Mutant {
+        name: "read-passes-a-logged-write",
+        breaks: "R8: a read overtakes a write to its key that is in the log",
+        check: "a read follows an earlier write",
+        original: "policy = `policy.after(index)`;",
+        replacement: "policy",
+        ..BASE
+    },
+    Mutant {
+        name: "read-passes-a-batched-set",
+        breaks: "R8: a read overtakes a SET of its key that took the fast path",
+        check: "a read on the fast path follows",
+        file: "crates/cluster/store/src/model/redis/sequencer.rs",
+        original: "`self.logged.add(key, index.0, applied.0)`;",
+        replacement: "()",
+        ..BASE
+    },
+    Mutant {
+        name: "read-passes-a-queued-write",
+        breaks: "R8: a read overtakes a write to its key that waits behind a script",
+        check: "a read follows a script",
+        file: "crates/cluster/store/src/store/leader_requests.rs",
+        original: "`!must_wait` && replica.has_queued_write",
+        replacement: "false",
+        ..BASE
+    },
+    Mutant {
+        name: "read-waits-for-a-stalled-write",
+        breaks: "R8: a read of a key fails while a write to it cannot be committed",
+        check: "a read gives up on a write",
+        original: "shorten_waits(`required`, has_waited)",
+        replacement: "quorate_raft::Index(u64::MAX - 1)",
+        ..BASE
+    },
+];
