@@ -21,8 +21,6 @@ scenes! {
 }
 
 const DELETED: Answer = Answer::Int(1);
-/// The longest wait of a read, in ticks.
-const WAIT_TICKS: usize = 5;
 
 fn delete(key: &'static str) -> ForwardBody {
     ForwardBody::Write(Op::Delete { key: key.into() })
@@ -99,14 +97,14 @@ fn a_read_follows_a_script_and_the_writes_behind_it(scene: &mut Scene) {
 fn a_read_gives_up_on_a_write_that_stalls(scene: &mut Scene) {
     scene.stall(true);
     assert_eq!(scene.ask([delete("a"), get("a")]), []);
-    assert_eq!(scene.after(WAIT_TICKS - 1), []);
+    assert_eq!(scene.after(READ_WAIT_TICKS - 1), []);
     assert_eq!(scene.after(1), [value("1")]);
 }
 
 fn a_read_gives_up_on_a_script_that_stalls(scene: &mut Scene) {
     let set = script(&["set", "a", "5"]).into_body(0, true);
     assert_eq!(scene.ask([set, get("a")]), []);
-    assert_eq!(scene.after(WAIT_TICKS - 1), []);
+    assert_eq!(scene.after(READ_WAIT_TICKS - 1), []);
     assert_eq!(scene.after(1), [value("1")]);
 }
 

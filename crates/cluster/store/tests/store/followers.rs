@@ -4,6 +4,7 @@ use quorate_proto::{Answer, CLUSTER_VERSION_MAX, ExpireCondition, Expiry, Featur
 use quorate_store::{ClientOutcome, ReadFrom};
 
 use super::cluster::{Cluster, cluster_of, put};
+use super::scene::READ_WAIT_TICKS;
 
 const OK: ClientOutcome = ClientOutcome::Done(Answer::Ok);
 
@@ -95,18 +96,33 @@ fn a_leader_waits_for_what_followers_have_applied_only_once_they_serve_reads() {
     cluster.nodes[leader].log_stalls = true;
     cluster.ask(leader, 2, put("k", "new"));
     cluster.tick(3);
+    // A read of `k` would wait for the write to its key in either case.
+    let absent = ClientOutcome::Done(Answer::Nil);
     assert_eq!(
-        at_once(&mut cluster, leader, ReadFrom::Leader, [get("k")]),
-        [value("old")]
+        at_once(&mut cluster, leader, ReadFrom::Leader, [get("other")]),
+        std::slice::from_ref(&absent)
     );
     assert_eq!(
         at_once(&mut cluster, follower, ReadFrom::Follower, [get("k")]),
         [value("new")]
     );
-    assert_eq!(at_once(&mut cluster, leader, ReadFrom::Leader, [get("k")]), []);
+    assert_eq!(
+        at_once(&mut cluster, leader, ReadFrom::Leader, [get("other")]),
+        []
+    );
+    // A read that gives up waiting for the write still must not return what a follower has shown to be outdated.
+    cluster.ask(leader, 3, get("k"));
+    cluster.tick(READ_WAIT_TICKS);
     cluster.nodes[leader].log_stalls = false;
     cluster.run();
-    assert_eq!(cluster.nodes[leader].replies, [OK, value("new")]);
+    let replies = &cluster.nodes[leader].replies;
+    assert_eq!(replies.len(), 3);
+    assert!(
+        [OK, absent, value("new")]
+            .iter()
+            .all(|reply| replies.contains(reply)),
+        "{replies:?}"
+    );
 }
 
 #[test]

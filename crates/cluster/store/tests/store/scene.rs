@@ -18,6 +18,8 @@ pub(super) use super::cluster::{SHARD, put};
 
 pub(super) const OK: Answer = Answer::Ok;
 pub(super) const NIL: Answer = Answer::Nil;
+/// The longest that a read waits for other connections' writes to its keys.
+pub(super) const READ_WAIT_TICKS: usize = 5;
 const AT: Address = Address::from_slot(0);
 
 /// Makes a test of each function, and lists them for the mutants.

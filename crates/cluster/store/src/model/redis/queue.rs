@@ -63,7 +63,7 @@ impl Queue {
         match request {
             Waiting::Read(read) => self.reads.push_back((self.came, read)),
             Waiting::Write(write) => {
-                self.written.add_all(write.op.keys(), self.came + 1, self.left());
+                self.written.add_write(&write.op, self.came + 1, self.left());
                 self.writes.push_back(write);
                 self.came += 1;
             }

@@ -172,8 +172,7 @@ impl Sequencer {
             if let Some(ran) = ran {
                 // The effects name rows, so the script's keys are noted here (R8).
                 let index = shard.last_taken().next().0 + proposals.writes.len() as u64;
-                self.logged
-                    .add_all(queued.op.keys(), index, shard.applied.index.0);
+                self.logged.add_write(&queued.op, index, shard.applied.index.0);
                 queued.op = Op::Ran(Box::new(ran));
             }
             proposals.writes.push(queued);

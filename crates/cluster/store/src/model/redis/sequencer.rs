@@ -102,7 +102,7 @@ impl Sequencer {
     #[inline]
     pub(in crate::model) fn proposed(&mut self, shard: &ShardState<'_>, op: &Op) {
         let index = shard.last_taken().next();
-        self.logged.add_all(op.keys(), index.0, shard.applied.index.0);
+        self.logged.add_write(op, index.0, shard.applied.index.0);
         if !self.watches.is_empty() {
             self.watches.proposed(op, index.0);
         }

@@ -11,7 +11,7 @@ use std::hash::BuildHasher;
 
 use bytes::Bytes;
 use quorate_model_redis::keys_of_query;
-use quorate_proto::Query;
+use quorate_proto::{Op, Query};
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
 /// For each key, the position of its last write in a sequence of writes: the Raft log, or the sequencer's queue.
@@ -34,8 +34,11 @@ impl WrittenKeys {
         self.last = position;
     }
 
-    pub(super) fn add_all<'a>(&mut self, keys: impl Iterator<Item = &'a Bytes>, position: u64, passed: u64) {
-        keys.for_each(|key| self.add(key, position, passed));
+    pub(super) fn add_write(&mut self, op: &Op, position: u64, passed: u64) {
+        // These name keys, but change nothing that a read can see.
+        if !matches!(op, Op::Convert { .. } | Op::Sweep { .. } | Op::Settle { .. }) {
+            op.keys().for_each(|key| self.add(key, position, passed));
+        }
     }
 
     /// Drops the writes that have passed. At least half of the table is then free, so this is rare.
