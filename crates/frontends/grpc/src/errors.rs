@@ -194,5 +194,6 @@ pub(crate) fn lock_info(lock: LockInfo) -> pb::LockInfo {
             LockKind::Pessimistic => Op::PessimisticLock,
         },
         lock_for_update_ts: lock.for_update_ts,
+        ..Default::default()
     }
 }

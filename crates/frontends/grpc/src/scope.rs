@@ -350,7 +350,12 @@ fn pair((key, found): (Bytes, Found)) -> Option<KvPair> {
         Found::Value(value) => (None, value),
         Found::Locked(lock) => (Some(locked(*lock)), Bytes::new()),
     };
-    Some(KvPair { error, key, value })
+    Some(KvPair {
+        error,
+        key,
+        value,
+        ..KvPair::default()
+    })
 }
 
 fn too_many_pairs() -> Error {

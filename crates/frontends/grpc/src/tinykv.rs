@@ -67,7 +67,7 @@ pub(crate) async fn check_status(
         lock_ts: request.lock_ts,
         current_ts: request.current_ts,
         rollback_if_not_exist: true,
-        resolving_pessimistic_lock: false,
+        ..Default::default()
     };
     let status = txn::check_status(session, request)
         .await

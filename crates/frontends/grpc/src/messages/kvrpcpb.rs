@@ -92,6 +92,8 @@ pub(crate) struct KvPair {
     pub(crate) key: bytes::Bytes,
     #[prost(bytes = "bytes", tag = "3")]
     pub(crate) value: bytes::Bytes,
+    #[prost(uint64, tag = "4")]
+    pub(crate) commit_ts: u64,
 }
 
 #[derive(prost::Message)]
@@ -439,10 +441,14 @@ pub(crate) struct LockInfo {
     pub(crate) key: bytes::Bytes,
     #[prost(uint64, tag = "4")]
     pub(crate) lock_ttl: u64,
+    #[prost(uint64, tag = "5")]
+    pub(crate) txn_size: u64,
     #[prost(int32, tag = "6")]
     pub(crate) lock_type: i32,
     #[prost(uint64, tag = "7")]
     pub(crate) lock_for_update_ts: u64,
+    #[prost(uint64, tag = "9")]
+    pub(crate) min_commit_ts: u64,
 }
 
 #[derive(prost::Message)]
@@ -669,6 +675,8 @@ pub(crate) struct CheckTxnStatusRequest {
     pub(crate) primary_key: bytes::Bytes,
     #[prost(uint64, tag = "3")]
     pub(crate) lock_ts: u64,
+    #[prost(uint64, tag = "4")]
+    pub(crate) caller_start_ts: u64,
     #[prost(uint64, tag = "5")]
     pub(crate) current_ts: u64,
     #[prost(bool, tag = "6")]
