@@ -24,6 +24,7 @@
 //! | when a replica is added, moved or replaced | `schedule` |
 //! | what a heartbeat does | `overview`, `shard_map`, `liveness` |
 //! | which shards are reported to depend on a zone | `zones` |
+//! | how deadlocks between transactions are found | `wait_graph` |
 //! | how the state is stored | `rows` |
 //!
 //! Codes such as P7 name rules in `docs/internals/rules.md`.
@@ -46,6 +47,7 @@ mod stores;
 mod timestamps;
 mod users;
 mod versions;
+mod wait_graph;
 mod zones;
 
 pub use balance::balance;

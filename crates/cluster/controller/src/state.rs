@@ -5,6 +5,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_proto::ordered::LockWait;
 use quorate_proto::{
     Answer, CLUSTER_VERSION_MIN, CommandError, ControlCommand, ControlQuery, Delta, Epoch, FirstRegion,
     FirstState, Heartbeat, IDS_MAX, OnDemand, Order, PlacementCommand, Recovery, SafePoint, SafePointCommand,
@@ -21,6 +22,7 @@ use crate::overview::Overview;
 use crate::schedule::{Cluster, StoreInfo};
 use crate::stores::detached;
 use crate::timestamps::Timestamps;
+use crate::wait_graph::WaitGraph;
 use crate::{placement, rows, safe_point};
 
 /// The controller's replicated state.
@@ -52,6 +54,8 @@ pub struct Controller {
     safe_point: SafePoint,
     /// What heartbeats have reported in the term in which this replica leads, or last led. Not replicated.
     pub(crate) overview: Option<Overview>,
+    /// Which transactions wait for which. Not replicated.
+    waits: WaitGraph,
 }
 
 impl Controller {
@@ -452,5 +456,9 @@ impl StateMachine for Controller {
 
     fn timestamps(&mut self, leadership: Leadership, count: u32) -> Response {
         self.timestamps.give(leadership, count)
+    }
+
+    fn take_lock_wait(&mut self, leadership: Leadership, wait: &LockWait) -> Answer {
+        self.waits.report(leadership, wait).into()
     }
 }

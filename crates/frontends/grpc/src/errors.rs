@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use prost::encoding::{message, string};
 use quorate_api::{Failed, Fault};
-use quorate_proto::ordered::{LockInfo, LockKind, OrderedError};
+use quorate_proto::ordered::{Assertion, LockInfo, LockKind, OrderedError};
 use tonic::Status;
 
 use crate::messages::errorpb;
@@ -169,6 +169,38 @@ pub(crate) fn key_error(error: OrderedError, subject: &Subject) -> KeyError {
                 lock_info: Some(lock_info(lock)),
             });
         }
+        OrderedError::CommitTsExpired {
+            key,
+            start_ts,
+            commit_ts,
+            min_commit_ts,
+        } => {
+            out.commit_ts_expired = Some(pb::CommitTsExpired {
+                start_ts,
+                attempted_commit_ts: commit_ts,
+                key,
+                min_commit_ts,
+            });
+        }
+        OrderedError::AssertionFailed {
+            key,
+            assertion,
+            start_ts: existing_start_ts,
+            commit_ts: existing_commit_ts,
+        } => {
+            let assertion = match assertion {
+                Assertion::None => pb::Assertion::None,
+                Assertion::Exists => pb::Assertion::Exist,
+                Assertion::Absent => pb::Assertion::NotExist,
+            };
+            out.assertion_failed = Some(pb::AssertionFailed {
+                start_ts,
+                key,
+                assertion,
+                existing_start_ts,
+                existing_commit_ts,
+            });
+        }
         other => out.abort = other.to_string(),
     }
     out
@@ -194,6 +226,7 @@ pub(crate) fn lock_info(lock: LockInfo) -> pb::LockInfo {
             LockKind::Pessimistic => Op::PessimisticLock,
         },
         lock_for_update_ts: lock.for_update_ts,
-        ..Default::default()
+        min_commit_ts: lock.options.min_commit_ts,
+        txn_size: lock.options.txn_size,
     }
 }

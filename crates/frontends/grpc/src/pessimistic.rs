@@ -1,37 +1,34 @@
-//! TiKV's pessimistic locks: waiting for a lock by polling, and breaking deadlocks with wait-die.
+//! TiKV's pessimistic locks: waiting for a lock by polling, and reporting the wait to the deadlock detector.
 
 use std::time::Duration;
 
+use farmhash::fingerprint64;
+use quorate_api::Done;
 use quorate_api::ordered::Call;
+use quorate_proto::Answer;
 use quorate_proto::KeySpace::Txn;
-use quorate_proto::TIMESTAMP_COUNT_BITS;
-use quorate_proto::ordered::{Found, OrderedAnswer, OrderedWrite, PessimisticLock};
-use tokio::time::{Instant, sleep};
+use quorate_proto::ordered::{
+    Found, KeyRange, LockWait, OrderedAnswer, OrderedWrite, PessimisticLock, WaitEdge,
+};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::errors::Error;
 use crate::messages::kvrpcpb::{self as pb, Assertion};
 use crate::scope::Scope;
 use crate::session::Session;
 use crate::status::unexpected_answer;
-use crate::txn::write;
 
 /// The longest that a call waits for another transaction's lock. The client then checks whether the holder is alive,
 /// and retries.
 const LOCK_WAIT_MS_MAX: i64 = 1000;
-/// How long a wait must last before it may count as a deadlock. The Rust client gives up after ten calls, and then both
-/// sides would lose.
-const DEADLOCK_MS: u64 = 5000;
+/// The pauses between attempts. A deadlock is found once each of its waiters has made two further attempts.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 pub(crate) async fn lock(
     session: &Session,
     request: pb::PessimisticLockRequest,
 ) -> Result<pb::PessimisticLockResponse, Error> {
-    if request.lock_only_if_exists || request.wake_up_mode != pb::PessimisticLockWakeUpMode::WakeUpModeNormal
-    {
-        return Err(Error::invalid(
-            "lock_only_if_exists and fair locking are not supported",
-        ));
-    }
     let scope = Scope::new(session, Txn, request.context)?;
     let lock = PessimisticLock {
         start_ts: request.start_version,
@@ -51,13 +48,7 @@ pub(crate) async fn lock(
         asked => asked.clamp(0, LOCK_WAIT_MS_MAX),
     };
     let mut response = pb::PessimisticLockResponse::default();
-    let values = match lock_within(&scope, &lock, Duration::from_millis(wait_ms as u64)).await {
-        Err(Error::Keys(errors)) if wait_ms > 0 => {
-            let deadlock = deadlock(session, &lock, &errors).await;
-            return Err(Error::Keys(deadlock.map_or(errors, |error| vec![error])));
-        }
-        locked => locked?,
-    };
+    let values = lock_within(session, &scope, &lock, Duration::from_millis(wait_ms as u64)).await?;
     for found in values {
         let value = if let Found::Value(value) = found {
             Some(value)
@@ -74,57 +65,92 @@ pub(crate) async fn lock(
     Ok(response)
 }
 
-/// Takes the locks, retrying with exponential backoff, because shards keep no queue of waiters.
-async fn lock_within(scope: &Scope<'_>, lock: &PessimisticLock, wait: Duration) -> Result<Vec<Found>, Error> {
-    let (deadline, mut pause) = (Instant::now() + wait, Duration::from_millis(2));
+/// Takes the locks, retrying with exponential backoff, because shards keep no queue of waiters. Each failed attempt is
+/// reported to the deadlock detector.
+async fn lock_within(
+    session: &Session,
+    scope: &Scope<'_>,
+    lock: &PessimisticLock,
+    wait: Duration,
+) -> Result<Vec<Found>, Error> {
+    let (deadline, mut pause, mut ticket) = (Instant::now() + wait, PAUSE_MIN, None);
     loop {
-        let left = deadline.saturating_duration_since(Instant::now());
-        match scope.write(OrderedWrite::PessimisticLock(lock.clone())).await {
+        let is_last = Instant::now() >= deadline;
+        let errors = match scope.write(OrderedWrite::PessimisticLock(lock.clone())).await {
             Ok(OrderedAnswer::Values(values)) => return Ok(values),
             Ok(_) => return Err(unexpected_answer().into()),
-            Err(Error::Keys(errors))
-                if !left.is_zero() && errors.iter().all(|error| error.locked.is_some()) => {}
+            Err(Error::Keys(errors)) if !is_last && errors.iter().all(|error| error.locked.is_some()) => {
+                errors
+            }
             Err(error) => return Err(error),
+        };
+        let locks = errors.into_iter().filter_map(|error| error.locked);
+        let report = LockWait::new(
+            lock.start_ts,
+            locks.map(|held| (held.lock_version, held.key)),
+            ticket,
+        );
+        // The wait goes on without the detector, which is missing during an election and in a cluster of an old version.
+        if let Ok(Ok(Done::Answer(Answer::Ordered(answer)))) =
+            timeout_at(deadline, session.node.call(Call::LockWait(report))).await
+        {
+            match *answer {
+                OrderedAnswer::Waiting(next) => ticket = Some(next),
+                OrderedAnswer::Deadlock(cycle) => return Err(deadlock(&cycle)),
+                _ => return Err(unexpected_answer().into()),
+            }
         }
-        sleep(pause.min(left)).await;
-        pause *= 2;
+        sleep_until(deadline.min(Instant::now() + pause)).await;
+        pause = PAUSE_MAX.min(pause * 2);
     }
 }
 
-/// Detects deadlocks by wait-die, after a grace period. Every cycle contains a transaction that waits for an older one,
-/// and that transaction is aborted. No node needs a wait-for graph, but a long wait may be mistaken for a deadlock.
-async fn deadlock(
-    session: &Session,
-    lock: &PessimisticLock,
-    errors: &[pb::KeyError],
-) -> Option<pb::KeyError> {
-    let held = || errors.iter().filter_map(|error| error.locked.as_ref());
-    // The primary key is locked first, so a transaction that waits for it holds no locks.
-    if held().any(|held| held.key == lock.primary) {
-        return None;
-    }
-    let older = held().find(|held| held.lock_version < lock.start_ts)?;
-    // Clients repeat a call with the same `for_update_ts`.
-    let now = session.number(Call::Timestamps(1)).await.ok()?;
-    let waited_ms = now.saturating_sub(lock.for_update_ts.max(lock.start_ts)) >> TIMESTAMP_COUNT_BITS;
-    (waited_ms >= DEADLOCK_MS).then(|| pb::KeyError {
-        deadlock: Some(pb::Deadlock {
-            lock_ts: older.lock_version,
-            lock_key: older.key.clone(),
-            ..Default::default()
-        }),
+/// The error for the victim of a deadlock, whose own wait is the first of the cycle.
+fn deadlock(cycle: &[WaitEdge]) -> Error {
+    let [own, others @ ..] = cycle else {
+        return unexpected_answer().into();
+    };
+    // If the victim's failed statement has locked this key itself, the client repeats only that statement.
+    let held_key = &others.last().unwrap_or(own).key;
+    let entry = |edge: &WaitEdge| pb::WaitForEntry {
+        txn: edge.waiter,
+        wait_for_txn: edge.holder,
+        key_hash: fingerprint64(&edge.key),
+        key: edge.key.clone(),
+    };
+    let deadlock = pb::Deadlock {
+        lock_ts: own.holder,
+        lock_key: own.key.clone(),
+        deadlock_key_hash: fingerprint64(held_key),
+        deadlock_key: held_key.clone(),
+        // TiKV lists the victim's wait last.
+        wait_chain: others.iter().chain([own]).map(entry).collect(),
+    };
+    Error::Keys(vec![pb::KeyError {
+        deadlock: Some(deadlock),
         ..Default::default()
-    })
+    }])
 }
 
+/// Removes a transaction's pessimistic locks: those of the given keys, or without any keys all in the region.
 pub(crate) async fn rollback(
     session: &Session,
     request: pb::PessimisticRollbackRequest,
 ) -> Result<(), Error> {
+    let scope = Scope::new(session, Txn, request.context)?;
+    let (start_ts, for_update_ts, keys) = (request.start_version, request.for_update_ts, request.keys);
+    if keys.is_empty() {
+        let rollback = |range| OrderedWrite::PessimisticRollbackRange {
+            start_ts,
+            for_update_ts,
+            range,
+        };
+        return scope.write_range(KeyRange::default(), &rollback).await;
+    }
     let rollback = OrderedWrite::PessimisticRollback {
-        start_ts: request.start_version,
-        for_update_ts: request.for_update_ts,
-        keys: request.keys,
+        start_ts,
+        for_update_ts,
+        keys,
     };
-    write(session, request.context, rollback).await
+    scope.write(rollback).await.map(drop)
 }

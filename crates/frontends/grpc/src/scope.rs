@@ -64,6 +64,7 @@ impl<'a> Scope<'a> {
     pub(crate) fn snapshot(&self, ts: u64) -> ReadAt {
         ReadAt {
             ts,
+            wants_commit_ts: false,
             ignored: self.context.resolved_locks.iter().copied().collect(),
             committed: self.context.committed_locks.iter().copied().collect(),
         }
@@ -345,16 +346,17 @@ fn ordered(done: Done) -> Result<OrderedAnswer, Error> {
 }
 
 fn pair((key, found): (Bytes, Found)) -> Option<KvPair> {
-    let (error, value) = match found {
+    let (error, value, commit_ts) = match found {
         Found::Nothing => return None,
-        Found::Value(value) => (None, value),
-        Found::Locked(lock) => (Some(locked(*lock)), Bytes::new()),
+        Found::Value(value) => (None, value, 0),
+        Found::Version { value, commit_ts } => (None, value, commit_ts),
+        Found::Locked(lock) => (Some(locked(*lock)), Bytes::new(), 0),
     };
     Some(KvPair {
         error,
         key,
         value,
-        ..KvPair::default()
+        commit_ts,
     })
 }
 

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use quorate_proto::KeySpace::Txn;
 use quorate_proto::ordered::{
-    Change, CheckStatus, Guard, KeyRange, Mutation, OrderedAnswer, OrderedRead, OrderedWrite, Prewrite, Scan,
-    TxnStatus,
+    Assertion, Change, CheckStatus, Guard, KeyRange, LockOptions, Mutation, OrderedAnswer, OrderedRead,
+    OrderedWrite, Prewrite, ReadAt, Scan, TxnStatus,
 };
 
 use crate::errors::{Error, lock_info, locked};
-use crate::messages::kvrpcpb::{self as pb, Action, Op, PessimisticAction};
+use crate::messages::kvrpcpb::{self as pb, Action, AssertionLevel, Op, PessimisticAction};
 use crate::scope::Scope;
 use crate::session::Session;
 use crate::status::unexpected_answer;
@@ -17,16 +17,20 @@ use crate::status::unexpected_answer;
 pub(crate) async fn get(session: &Session, request: pb::GetRequest) -> Result<pb::GetResponse, Error> {
     let scope = Scope::new(session, Txn, request.context)?;
     let read = OrderedRead::Get {
-        at: scope.snapshot(request.version),
+        at: ReadAt {
+            wants_commit_ts: request.need_commit_ts,
+            ..scope.snapshot(request.version)
+        },
         keys: vec![request.key],
     };
     let pair = scope.get(read).await?.pop();
-    let (not_found, pb::KvPair { error, value, .. }) = (pair.is_none(), pair.unwrap_or_default());
+    let (not_found, pair) = (pair.is_none(), pair.unwrap_or_default());
     Ok(pb::GetResponse {
-        error,
-        value,
+        error: pair.error,
+        value: pair.value,
+        commit_ts: pair.commit_ts,
         not_found,
-        ..Default::default()
+        region_error: None,
     })
 }
 
@@ -74,7 +78,13 @@ pub(crate) async fn prewrite(session: &Session, request: pb::PrewriteRequest) ->
         ));
     }
     let mut mutations = Vec::with_capacity(request.mutations.len());
-    for (at, pb::Mutation { op, key, value, .. }) in request.mutations.into_iter().enumerate() {
+    for (at, mutation) in request.mutations.into_iter().enumerate() {
+        let pb::Mutation {
+            op,
+            key,
+            value,
+            assertion,
+        } = mutation;
         let change = match op {
             Op::Put => Change::Put(value),
             Op::Del => Change::Delete,
@@ -89,13 +99,30 @@ pub(crate) async fn prewrite(session: &Session, request: pb::PrewriteRequest) ->
             Some(PessimisticAction::SKIP_PESSIMISTIC_CHECK) => Guard::SinceForUpdate,
             _ => Guard::SinceStart,
         };
-        mutations.push(Mutation { key, change, guard });
+        // The level `Fast` permits skipping costly checks. None is costly here, so it is the same as `Strict`.
+        let assertion = match assertion {
+            _ if request.assertion_level == AssertionLevel::Off => Assertion::None,
+            pb::Assertion::None => Assertion::None,
+            pb::Assertion::Exist => Assertion::Exists,
+            pb::Assertion::NotExist => Assertion::Absent,
+            _ => return Err(Error::invalid("a mutation has an unknown assertion")),
+        };
+        mutations.push(Mutation {
+            key,
+            change,
+            assertion,
+            guard,
+        });
     }
     let prewrite = Prewrite {
         start_ts: request.start_version,
         primary: request.primary_lock,
         ttl_ms: request.lock_ttl,
         for_update_ts: request.for_update_ts,
+        options: LockOptions {
+            min_commit_ts: request.min_commit_ts,
+            txn_size: request.txn_size,
+        },
         mutations,
     };
     write(session, request.context, OrderedWrite::Prewrite(prewrite)).await
@@ -126,12 +153,18 @@ pub(crate) async fn check_status(
         primary: request.primary_key,
         start_ts: request.lock_ts,
         current_ts: request.current_ts,
+        reader_ts: request.caller_start_ts,
         rolls_back_missing: request.rollback_if_not_exist,
         met_pessimistic_lock: request.resolving_pessimistic_lock,
     });
     let mut response = pb::CheckTxnStatusResponse::default();
     match status(session, request.context, check).await? {
         TxnStatus::Locked(lock) => {
+            // A caller without a timestamp, or one that has met a pessimistic lock, is a writer.
+            let is_reader = request.caller_start_ts != 0 && !request.resolving_pessimistic_lock;
+            if is_reader && lock.lets_pass(request.caller_start_ts) {
+                response.action = Action::MinCommitTSPushed;
+            }
             (response.lock_ttl, response.lock_info) = (lock.ttl_ms, Some(lock_info(lock)))
         }
         TxnStatus::Committed(commit_ts) => response.commit_version = commit_ts,
@@ -153,6 +186,7 @@ pub(crate) async fn cleanup(
         primary: request.key,
         start_ts: request.start_version,
         current_ts: nonzero(request.current_ts).unwrap_or(u64::MAX),
+        reader_ts: 0,
         rolls_back_missing: true,
         met_pessimistic_lock: false,
     });
@@ -256,11 +290,7 @@ pub(crate) async fn delete_range(session: &Session, request: pb::DeleteRangeRequ
         .await
 }
 
-pub(crate) async fn write(
-    session: &Session,
-    context: Option<pb::Context>,
-    write: OrderedWrite,
-) -> Result<(), Error> {
+async fn write(session: &Session, context: Option<pb::Context>, write: OrderedWrite) -> Result<(), Error> {
     Scope::new(session, Txn, context)?.write(write).await.map(drop)
 }
 

@@ -28,7 +28,7 @@ use failure::{Failure, Outcome};
 pub use percolator::safe_point::{safe_point, split};
 use percolator::{collect, commit, get, locks, pessimistic, prewrite, resolve, rollback, status};
 pub use rows::key::{decode_key, encode_key};
-pub use rows::layout::{KIND, is_row_body, ranges};
+pub use rows::layout::{KIND, feature_of_pair, is_row_body, ranges};
 pub use shard::Shard;
 pub use survey::Survey;
 
@@ -110,6 +110,11 @@ fn try_apply(txn: &mut Txn<'_>, shard: Shard<'_>, write: &OrderedWrite) -> Outco
             for_update_ts,
             keys,
         } => pessimistic::unlock(txn, shard, *start_ts, *for_update_ts, keys),
+        OrderedWrite::PessimisticRollbackRange {
+            start_ts,
+            for_update_ts,
+            range,
+        } => pessimistic::unlock_range(txn, shard, *start_ts, *for_update_ts, range),
         OrderedWrite::RaiseSafePoint { range, ts } => percolator::safe_point::raise(txn, shard, range, *ts),
         OrderedWrite::Collect { range, resolved_ts } => collect::collect(txn, shard, range, *resolved_ts),
         OrderedWrite::DestroyRange { range } => collect::destroy(txn, shard, range),

@@ -274,6 +274,7 @@ pub(crate) fn prewrite_with(
         primary,
         ttl_ms: TTL_MS,
         for_update_ts: 0,
+        options: LockOptions::default(),
         mutations,
     };
     adjust(&mut call);
@@ -333,6 +334,7 @@ pub(crate) fn status_with(
         primary: bytes(primary),
         start_ts,
         current_ts: NEWEST,
+        reader_ts: 0,
         rolls_back_missing: true,
         met_pessimistic_lock: false,
     };
@@ -366,6 +368,7 @@ pub(crate) fn put_lock(key: &str, primary: &str, start_ts: u64) -> LockInfo {
         start_ts,
         ttl_ms: TTL_MS,
         for_update_ts: 0,
+        options: LockOptions::default(),
         kind: LockKind::Put,
     }
 }
@@ -386,6 +389,9 @@ fn shown(found: &Found) -> String {
     match found {
         Found::Nothing => "-".into(),
         Found::Value(value) => value.trim_ascii_end().escape_ascii().to_string(),
+        Found::Version { value, commit_ts } => {
+            format!("{}@{commit_ts}", value.trim_ascii_end().escape_ascii())
+        }
         Found::Locked(lock) => format!("locked@{}", lock.start_ts),
     }
 }

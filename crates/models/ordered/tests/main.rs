@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
 
+mod assertions;
 mod borders;
 mod collection;
 mod differential;
@@ -9,6 +10,7 @@ mod harness;
 mod limits;
 mod optimistic;
 mod pessimistic;
+mod pushing;
 mod raw;
 mod reads;
 mod recovery;

@@ -146,3 +146,22 @@ fn a_commit_is_found_behind_those_that_have_overtaken_it() {
         );
     }
 }
+
+#[test]
+fn a_rollback_without_keys_removes_the_pessimistic_locks_in_bounded_steps() {
+    let mut region = empty();
+    region.ok(lock_for_update(&many(2500), 10, 20));
+    region.ok(prewrite("k0007=A", 10));
+    region.ok(lock_for_update("later", 10, 21));
+    region.ok(lock_for_update("other", 11, 11));
+    let steps = region.steps(all(), |range| OrderedWrite::PessimisticRollbackRange {
+        start_ts: 10,
+        for_update_ts: 20,
+        range,
+    });
+    assert_eq!(steps.len(), 3);
+    assert_eq!(
+        Vec::from_iter(region.locks().into_iter().map(|lock| lock.key)),
+        keys("k0007 later other")
+    );
+}

@@ -149,6 +149,7 @@ fn a_reader_can_say_how_transactions_have_ended() {
             "a b c d",
             ReadAt {
                 ts: 9,
+                wants_commit_ts: false,
                 committed: [3].into(),
                 ignored: [4].into()
             }
@@ -190,4 +191,20 @@ fn tx_67_a_locked_key_counts_and_does_not_end_a_scan() {
         scan(&empty().put("a=A b=B c=C d=D", 1, 2).lock("b=X", 3), "a", 3, 9),
         "a=A b=locked@3 c=C"
     );
+}
+
+#[test]
+fn a_read_that_wants_commit_timestamps_gets_them_or_the_lock() {
+    let region = empty()
+        .put("a=A b=A c=A", 1, 2)
+        .put("a=B b-", 3, 4)
+        .lock("c=B", 5);
+    let at = |ts| ReadAt {
+        ts,
+        wants_commit_ts: true,
+        committed: [5].into(),
+        ignored: [].into(),
+    };
+    assert_eq!(region.at("a b c", at(3)), "A@2 A@2 A@2");
+    assert_eq!(region.at("a b c", at(9)), "B@4 - locked@5");
 }

@@ -104,7 +104,7 @@ pub fn query_counting(
         Query::Run(run) => run_all(view, spaces, time, 0, run, counts),
         Query::RunIn(run_in) => run_all(view, spaces, time, run_in.database, &run_in.run, counts),
         // The controller answers these.
-        Query::Control(_) | Query::Timestamps { .. } | Query::TxnTimestamps { .. } => {
+        Query::Control(_) | Query::Timestamps { .. } | Query::TxnTimestamps { .. } | Query::LockWait(_) => {
             Ok(Read::Answer(Answer::Error(CommandError::NotController)))
         }
         // The store answers these from a view that it keeps open.

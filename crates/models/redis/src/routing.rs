@@ -100,6 +100,7 @@ pub fn keys_of_query(query: &Query) -> &[Bytes] {
         | Query::Control(_)
         | Query::Timestamps { .. }
         | Query::TxnTimestamps { .. }
+        | Query::LockWait(_)
         | Query::LockSlots(_)
         | Query::Release(_)
         | Query::Decision(_)

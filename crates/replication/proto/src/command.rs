@@ -47,7 +47,7 @@ impl Command {
 }
 
 /// The newest version of a command's bytes that this build reads.
-pub const COMMAND_VERSION: u8 = WITH_MESSAGE_ORDER;
+pub const COMMAND_VERSION: u8 = WITH_TIKV_TRANSACTIONS;
 
 /// The versions of an entry's encoding. An entry has the cluster version that introduced its operation, and that also
 /// decides how it is applied. Version 1 lacks the wall clock.
@@ -63,6 +63,7 @@ const WITH_ORDERED_KEYS: u8 = 9;
 const WITH_BATCHES: u8 = 10;
 pub(crate) const WITH_LARGE_KEYS: u8 = 11;
 const WITH_MESSAGE_ORDER: u8 = 12;
+const WITH_TIKV_TRANSACTIONS: u8 = 13;
 
 /// Set in the flags byte when a session follows the time.
 const FLAG_SESSION: u8 = 1;
@@ -158,6 +159,7 @@ pub fn feature_of(source: &[u8]) -> Option<Feature> {
         Some(&WITH_BATCHES) => Some(Feature::CrossShard),
         Some(&WITH_LARGE_KEYS) => Some(Feature::LargeKeys),
         Some(&WITH_MESSAGE_ORDER) => Some(Feature::MessageOrder),
+        Some(&WITH_TIKV_TRANSACTIONS) => Some(Feature::TikvTransactions),
         _ => None,
     }
 }

@@ -367,7 +367,7 @@ impl Op {
     pub fn feature(&self) -> Option<Feature> {
         match self {
             Op::CountKeys => Some(Feature::LargeKeys),
-            Op::Ordered(_) => Some(Feature::OrderedKeys),
+            Op::Ordered(write) => Some(write.feature()),
             Op::Run(_) | Op::SweepElements { .. } => Some(Feature::DataTypes),
             Op::RunIn(_) | Op::FlushDatabases | Op::SweepDatabases { .. } => Some(Feature::Databases),
             Op::Load { records, .. } => Some(crate::Record::feature_of_all(records)),

@@ -6,7 +6,7 @@ use quorate_request::Address;
 
 use crate::codec::{Fixed, wire};
 use crate::locks::{BatchId, LockSlots, OptimisticRead, Release, ValidateRead};
-use crate::ordered::OrderedRead;
+use crate::ordered::{LockWait, OrderedRead};
 use crate::{BackupQuery, BackupStep, ControlQuery, CrossShard, Feature, Run, RunIn, Session};
 
 wire! {
@@ -70,6 +70,9 @@ wire! {
             /// How many, 1 to [`TIMESTAMPS_MAX`](crate::TIMESTAMPS_MAX).
             count: u32,
         } = 56,
+        /// Tells the deadlock detector (shard 0) that a transaction waits for locks. Answers `Waiting` or `Deadlock`
+        /// ([`OrderedAnswer`](crate::ordered::OrderedAnswer)).
+        LockWait(Box<LockWait>) = 57,
         /// A read of ordered keys.
         Ordered(Box<OrderedRead>) = 48,
         /// A step of a backup of raw keys. A page is an [`OrderedPiece`](crate::ordered::OrderedPiece).
@@ -202,7 +205,9 @@ impl Query {
     #[must_use]
     pub fn feature(&self) -> Option<Feature> {
         match self {
-            Query::Ordered(_) | Query::RawBackup { .. } => Some(Feature::OrderedKeys),
+            Query::Ordered(read) => Some(read.feature()),
+            Query::LockWait(_) => Some(Feature::TikvTransactions),
+            Query::RawBackup { .. } => Some(Feature::OrderedKeys),
             Query::Run(_) => Some(Feature::DataTypes),
             Query::TxnTimestamps { .. } => Some(Feature::OrderedKeys),
             Query::RunIn(_) | Query::ScanIn(_) | Query::Rest(_) => Some(Feature::Databases),

@@ -10,7 +10,7 @@ use quorate_proto::*;
 
 use crate::common::forms::piece;
 use crate::common::locks::{COORDINATOR_MESSAGES, LOCK_MESSAGES};
-use crate::common::ordered::{MESSAGES, PIECES};
+use crate::common::ordered::{MESSAGES, PIECES, TIKV_TRANSACTIONS};
 use crate::common::{
     BODIES, CONTROL_COMMANDS, CONTROL_QUERIES, Gen, NODE_MESSAGES, OPS, OUTCOMES, QUERIES, QUEUE_MESSAGES,
     compare_golden,
@@ -361,6 +361,17 @@ fn ordered_keys() {
     check("ordered_piece.hex", &cases, |bytes| {
         ordered::OrderedPiece::decode(&bytes).map(|value| format!("{value:?}"))
     });
+}
+
+#[test]
+fn tikv_transactions() {
+    let mut g = Gen::new(42);
+    let cases = peer_cases(
+        TIKV_TRANSACTIONS
+            .iter()
+            .map(|make| ("message".into(), make(&mut g))),
+    );
+    check("tikv_transactions.hex", &cases, decode_peer);
 }
 
 #[test]

@@ -55,6 +55,7 @@ pub(crate) struct CallContext<'a> {
     pub(crate) routes: &'a [ShardRoute],
     pub(crate) replicas: Option<u8>,
     pub(crate) knows_ordered_keys: bool,
+    pub(crate) cluster_version: u16,
     /// Whether the store is new, and expects the cluster to switch to the newest version shortly.
     pub(crate) awaits_version: bool,
     pub(crate) timeout_ms: u32,
@@ -175,7 +176,7 @@ impl Calls {
     }
 
     fn begin(&mut self, mut active: ActiveCall, login: &Login, context: &CallContext<'_>) -> Option<Step> {
-        let request = active.call.requests.pop_front()?;
+        let mut request = active.call.requests.pop_front()?;
         if let Request::Survey(subject) = request {
             let id = self.next_id();
             self.surveying.insert(id, active);
@@ -186,9 +187,9 @@ impl Calls {
             .audited()
             .map(|command| Audit::new(by(), command.split(' ').map(str::as_bytes)));
         let (mut read_from, mut answer_bytes_max, mut wanted) = (ReadFrom::Leader, None, None);
-        if let Request::Ordered(call) = &request {
+        if let Request::Ordered(call) = &mut request {
             let checked = if context.knows_ordered_keys {
-                call.check()
+                call.adapt(context.cluster_version).and_then(|()| call.check())
             } else if context.awaits_version {
                 Err(Fault::Unavailable.because(NEW_CLUSTER))
             } else {

@@ -21,6 +21,7 @@ impl Reactor {
             routes: self.view.all_routes(),
             replicas: self.store.replicas(),
             knows_ordered_keys: self.store.knows(Feature::OrderedKeys),
+            cluster_version: self.store.version(),
             awaits_version: self.store.awaits_version(),
             timeout_ms: self.config.request_timeout_ms,
             wall_ms: self.times.wall_ms,

@@ -184,6 +184,12 @@ counts! {
         deaths: u64,
         /// Transactions and snapshots that were older than the garbage collection safe point.
         too_old: u64,
+        /// Commits that were repeated, because a reader had pushed their timestamp.
+        pushed: u64,
+        /// Rollbacks without keys of another transaction's pessimistic locks.
+        range_rollbacks: u64,
+        /// Deadlocks that were reported to a waiter.
+        deadlocks: u64,
         /// Splits at a key.
         splits: u64,
         /// Reads and writes of raw keys.

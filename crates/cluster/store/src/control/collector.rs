@@ -188,6 +188,7 @@ impl Collector {
                 primary: locks[0].primary.clone(),
                 start_ts: locks[0].start_ts,
                 current_ts: u64::MAX,
+                reader_ts: 0,
                 rolls_back_missing: true,
                 met_pessimistic_lock: false,
             })
@@ -237,7 +238,7 @@ fn resolve_first_lock(mut locks: Vec<LockInfo>) -> Step {
 
 #[cfg(test)]
 mod tests {
-    use quorate_proto::ordered::{Found, Stop};
+    use quorate_proto::ordered::{Found, LockOptions, Stop};
 
     use super::*;
 
@@ -252,6 +253,7 @@ mod tests {
             start_ts: 7,
             ttl_ms: 1,
             for_update_ts: 0,
+            options: LockOptions::default(),
             kind: LockKind::Put,
         };
         let locks = |locks, rest| Answer::from(OrderedAnswer::Locks { locks, rest });

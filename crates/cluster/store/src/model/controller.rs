@@ -63,6 +63,7 @@ pub(super) fn serve(context: &mut Context<'_>, query: &Query) -> Served {
         Query::Timestamps { count } | Query::TxnTimestamps { count } => {
             context.machine.timestamps(leadership, *count)
         }
+        Query::LockWait(wait) => Response::Answer(context.machine.take_lock_wait(leadership, wait)),
         query => unreachable!("{query:?} is not the machine's"),
     };
     match response {

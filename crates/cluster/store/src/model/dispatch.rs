@@ -269,7 +269,10 @@ impl Model {
         let served = match (&mut *self, &read.query) {
             (
                 Self::Controller(_),
-                Query::Control(_) | Query::Timestamps { .. } | Query::TxnTimestamps { .. },
+                Query::Control(_)
+                | Query::Timestamps { .. }
+                | Query::TxnTimestamps { .. }
+                | Query::LockWait(_),
             ) => Ok(controller::serve(context, &read.query)),
             (Self::Controller(keys) | Self::Redis(keys), _) => keys.serve(context, view, read),
             (Self::Ordered, Query::RawBackup { start, step }) => {

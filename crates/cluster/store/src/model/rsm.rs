@@ -9,6 +9,7 @@
 use bytes::Bytes;
 use quorate_model_common::{Space, Txn};
 use quorate_model_redis as kv;
+use quorate_proto::ordered::LockWait;
 use quorate_proto::{
     Answer, CLUSTER_VERSION_MIN, CommandError, ControlCommand, ControlQuery, FirstRegion, Heartbeat, Order,
     Recovery, Survivor, UnsplittableSet, Users,
@@ -188,6 +189,12 @@ pub trait StateMachine: Send {
 
     /// Hands out `count` timestamps, on a leader that was confirmed after the request came (`Query::Timestamps`).
     fn timestamps(&mut self, leadership: Leadership, count: u32) -> Response;
+
+    /// Takes a transaction's report that it waits for locks, and answers whether that is a deadlock. Like heartbeats,
+    /// it is neither replicated nor stored.
+    fn take_lock_wait(&mut self, _leadership: Leadership, _wait: &LockWait) -> Answer {
+        Answer::Nil
+    }
 }
 
 /// Applies a command to the machine and puts the rows that it changed into the batch.

@@ -60,6 +60,7 @@ pub fn authorize_write(user: &User, write: &OrderedWrite) -> Result<(), Forbidde
         | Write::Resolve { .. }
         | Write::ResolveKeys { .. }
         | Write::PessimisticRollback { .. }
+        | Write::PessimisticRollbackRange { .. }
         | Write::Heartbeat { .. } => on_all("set"),
         Write::RaiseSafePoint { .. } | Write::Collect { .. } => may_change_safe_point(user),
     }

@@ -152,7 +152,8 @@ table! {
         1 context: CONTEXT;
         2 mutations: Nested(kvrpcpb::Mutation::FIELDS);
         3 primary_lock, 4 start_version, 5 lock_ttl, 6 for_update_ts, 8 wait_timeout, 10 return_values,
-        11 min_commit_ts, 12 check_existence: Served;
+        12 check_existence: Served;
+        11 min_commit_ts: Harmless("readers pass a pessimistic lock without pushing it");
         7 is_first_lock: Harmless("only saves a search for deadlocks");
         9 force: Refused("forced locks are not supported");
         13 lock_only_if_exists: Refused("locking only existing keys is not supported");

@@ -51,11 +51,6 @@ pub(crate) mod Action {
     pub(crate) const LockNotExistDoNothing: i32 = 5;
 }
 
-pub(crate) mod PessimisticLockWakeUpMode {
-    pub(crate) const WakeUpModeNormal: i32 = 0;
-    pub(crate) const WakeUpModeForceLock: i32 = 1;
-}
-
 #[derive(prost::Message)]
 #[prost(skip_debug)]
 pub(crate) struct Context {
@@ -804,14 +799,8 @@ pub(crate) struct PessimisticLockRequest {
     pub(crate) wait_timeout: i64,
     #[prost(bool, tag = "10")]
     pub(crate) return_values: bool,
-    #[prost(uint64, tag = "11")]
-    pub(crate) min_commit_ts: u64,
     #[prost(bool, tag = "12")]
     pub(crate) check_existence: bool,
-    #[prost(bool, tag = "13")]
-    pub(crate) lock_only_if_exists: bool,
-    #[prost(int32, tag = "14")]
-    pub(crate) wake_up_mode: i32,
 }
 
 #[derive(prost::Message)]
@@ -941,84 +930,4 @@ pub(crate) struct SplitRegionResponse {
     pub(crate) regions: Vec<super::metapb::Region>,
     #[prost(message, repeated, tag = "100")]
     pub(crate) errors: Vec<KeyError>,
-}
-
-#[derive(prost::Message)]
-#[prost(skip_debug)]
-pub(crate) struct RawGetKeyTTLRequest {
-    #[prost(message, tag = "1")]
-    pub(crate) context: Option<Context>,
-}
-
-#[derive(prost::Message)]
-#[prost(skip_debug)]
-pub(crate) struct RawGetKeyTTLResponse {
-    #[prost(message, tag = "1")]
-    pub(crate) region_error: Option<Box<super::errorpb::Error>>,
-    #[prost(string, tag = "2")]
-    pub(crate) error: String,
-}
-
-#[derive(prost::Message)]
-#[prost(skip_debug)]
-pub(crate) struct RawChecksumRequest {
-    #[prost(message, tag = "1")]
-    pub(crate) context: Option<Context>,
-}
-
-#[derive(prost::Message)]
-#[prost(skip_debug)]
-pub(crate) struct RawChecksumResponse {
-    #[prost(message, tag = "1")]
-    pub(crate) region_error: Option<Box<super::errorpb::Error>>,
-    #[prost(string, tag = "2")]
-    pub(crate) error: String,
-}
-
-#[derive(prost::Message)]
-#[prost(skip_debug)]
-pub(crate) struct FlushRequest {
-    #[prost(message, tag = "1")]
-    pub(crate) context: Option<Context>,
-}
-
-#[derive(prost::Message)]
-#[prost(skip_debug)]
-pub(crate) struct FlushResponse {
-    #[prost(message, tag = "1")]
-    pub(crate) region_error: Option<Box<super::errorpb::Error>>,
-    #[prost(message, repeated, tag = "2")]
-    pub(crate) errors: Vec<KeyError>,
-}
-
-#[derive(prost::Message)]
-#[prost(skip_debug)]
-pub(crate) struct BufferBatchGetRequest {
-    #[prost(message, tag = "1")]
-    pub(crate) context: Option<Context>,
-}
-
-#[derive(prost::Message)]
-#[prost(skip_debug)]
-pub(crate) struct BufferBatchGetResponse {
-    #[prost(message, tag = "1")]
-    pub(crate) region_error: Option<Box<super::errorpb::Error>>,
-    #[prost(message, tag = "2")]
-    pub(crate) error: Option<Box<KeyError>>,
-}
-
-#[derive(prost::Message)]
-#[prost(skip_debug)]
-pub(crate) struct CheckSecondaryLocksRequest {
-    #[prost(message, tag = "1")]
-    pub(crate) context: Option<Context>,
-}
-
-#[derive(prost::Message)]
-#[prost(skip_debug)]
-pub(crate) struct CheckSecondaryLocksResponse {
-    #[prost(message, tag = "1")]
-    pub(crate) region_error: Option<Box<super::errorpb::Error>>,
-    #[prost(message, tag = "2")]
-    pub(crate) error: Option<Box<KeyError>>,
 }

@@ -42,18 +42,24 @@ fn find(view: &dyn View, history: &History<'_>, at: &ReadAt, wanted: Wanted) -> 
         && lock.changes_value()
         && lock.start_ts <= at.ts
     {
-        if at.committed.contains(&lock.start_ts) {
+        if at.committed.contains(&lock.start_ts) && !at.wants_commit_ts {
             return history.found(view, lock.start_ts, lock.value.clone(), wanted);
         }
-        // A read of the newest version may ignore a lock on the primary key, which proves that the transaction has not
-        // committed yet. A lock on a secondary key proves nothing.
-        let is_undecided = at.ts == u64::MAX && lock.primary == history.key;
-        if !is_undecided && !at.ignored.contains(&lock.start_ts) {
-            return Ok(Found::Locked(Box::new(lock.info(history.key))));
+        let lock = lock.info(history.key);
+        if !lock.lets_pass(at.ts) && !at.ignored.contains(&lock.start_ts) {
+            return Ok(Found::Locked(Box::new(lock)));
         }
     }
-    match history.version_at(view, at.ts)? {
-        Some(version) => history.found(view, version.start_ts, version.value, wanted),
-        None => Ok(Found::Nothing),
-    }
+    let Some(version) = history.version_at(view, at.ts)? else {
+        return Ok(Found::Nothing);
+    };
+    Ok(
+        match history.found(view, version.start_ts, version.value, wanted)? {
+            Found::Value(value) if at.wants_commit_ts => Found::Version {
+                value,
+                commit_ts: version.commit_ts,
+            },
+            found => found,
+        },
+    )
 }

@@ -175,12 +175,24 @@ impl<'k> History<'k> {
     }
 
     /// Checks that the key's lock can be committed at `commit_ts`, which must be after both its start and the newest
-    /// version.
+    /// version, and after the readers that have passed it.
     pub(super) fn check_commit(&self, commit_ts: u64) -> Result<(), OrderedError> {
         let start_ts = self.head.lock.as_ref().map(|lock| lock.start_ts);
         let last_ts = self.head.version.as_ref().map(|version| version.commit_ts);
         if Some(commit_ts) <= start_ts.max(last_ts) {
             return Err(OrderedError::BadTimestamp);
+        }
+        // Only the primary key decides. Once it is committed, the other keys must follow.
+        if let Some(lock) = &self.head.lock
+            && lock.primary == self.key
+            && commit_ts < lock.options.min_commit_ts
+        {
+            return Err(OrderedError::CommitTsExpired {
+                key: self.key.clone(),
+                start_ts: lock.start_ts,
+                commit_ts,
+                min_commit_ts: lock.options.min_commit_ts,
+            });
         }
         super::check_timestamp(commit_ts)
     }

@@ -50,14 +50,20 @@
 //!
 //! - If `x` has a version from that transaction, it has committed. The reader [resolves](resolve) the lock on `y` by
 //!   committing it at 45.
-//! - If `x` is still locked and the lock's TTL has not expired, the reader waits and retries. A live client extends the
-//!   TTL with heartbeats.
+//! - If `x` is still locked and the lock's TTL has not expired, the reader waits and retries, or passes the lock (see
+//!   below). A live client extends the TTL with heartbeats.
 //! - If the lock has expired, the status check rolls `x` back, and the reader then rolls back `y`.
 //!
 //! Committing and rolling back the primary are both entries in its shard's Raft log, so exactly one of them wins. A
 //! [rollback] leaves a *mark* at the key, which refuses a delayed prewrite of the same transaction.
 //!
 //! A [pessimistic] transaction additionally locks keys as it goes, so that its prewrite cannot conflict.
+//!
+//! # Passing a live transaction
+//!
+//! A prewrite may give its locks a `min_commit_ts`. The status check of a reader at 50 then raises that of `x` above 50,
+//! and the reader repeats its read, ignoring the transaction's locks. A commit of `x` at 45 is refused, and the client
+//! takes a new timestamp. Locks without a `min_commit_ts` are never pushed, because their clients would not do so (D1).
 //!
 //! # Storage layout
 //!
@@ -89,8 +95,10 @@
 //!
 //! # Not implemented
 //!
-//! One-phase commit and async commit, which need a record of reads; and waiting for locks on the server, so clients
-//! back off and retry.
+//! One-phase commit and async commit, which need a record of reads; and queues of waiters, so whoever meets a lock
+//! backs off and retries. A shard sees only a part of the waits, so deadlocks are left to the controller.
+//!
+//! Codes such as D1 name rules in `docs/internals/rules.md`.
 
 pub(crate) mod collect;
 pub(crate) mod commit;

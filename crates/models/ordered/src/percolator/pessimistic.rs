@@ -1,14 +1,16 @@
 //! Pessimistic locks, as for `SELECT ... FOR UPDATE`. They are taken before the prewrite, so that it cannot conflict.
 //! They carry no value, and block only writers.
+//!
+//! Codes such as D2 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_model_common::Txn;
-use quorate_proto::ordered::{Found, LockKind, OrderedAnswer, PessimisticLock};
+use quorate_proto::ordered::{Found, KeyRange, LockKind, LockOptions, OrderedAnswer, PessimisticLock};
 
 use super::history::{History, Wanted};
-use super::{check_timestamp, safe_point};
+use super::{check_timestamp, locks, safe_point};
 use crate::failure::{Outcome, all_pass};
 use crate::rows::record::{Lock, Value};
 use crate::{Shard, page};
@@ -51,6 +53,7 @@ pub(crate) fn lock(txn: &mut Txn<'_>, shard: Shard<'_>, call: &PessimisticLock) 
             continue;
         }
         let lock = Lock {
+            options: LockOptions::default(),
             kind: LockKind::Pessimistic,
             start_ts: call.start_ts,
             ttl_ms: call.ttl_ms,
@@ -63,6 +66,7 @@ pub(crate) fn lock(txn: &mut Txn<'_>, shard: Shard<'_>, call: &PessimisticLock) 
     Ok(values)
 }
 
+/// Removes a transaction's locks from these keys, except for those that it has prewritten (D2) or taken again since.
 pub(crate) fn unlock(
     txn: &mut Txn<'_>,
     shard: Shard<'_>,
@@ -78,4 +82,17 @@ pub(crate) fn unlock(
         }
     }
     Ok(OrderedAnswer::Done)
+}
+
+/// Removes a transaction's pessimistic locks from one step of a range.
+pub(crate) fn unlock_range(
+    txn: &mut Txn<'_>,
+    shard: Shard<'_>,
+    start_ts: u64,
+    for_update_ts: u64,
+    range: &KeyRange,
+) -> Outcome {
+    let (keys, rest) = locks::find(txn, shard, range, |holder_ts| holder_ts == start_ts)?;
+    unlock(txn, shard, start_ts, for_update_ts, &keys)?;
+    Ok(OrderedAnswer::Step { rest })
 }

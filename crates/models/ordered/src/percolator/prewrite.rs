@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use quorate_model_common::Txn;
-use quorate_proto::ordered::{Change, Guard, LockKind, Mutation, OrderedAnswer, OrderedError, Prewrite};
+use quorate_proto::ordered::{
+    Assertion, Change, Guard, LockKind, Mutation, OrderedAnswer, OrderedError, Prewrite,
+};
 use quorate_storage::engine::View;
 
 use super::history::History;
@@ -27,6 +29,10 @@ pub(crate) fn prewrite(txn: &mut Txn<'_>, shard: Shard<'_>, call: &Prewrite) -> 
             .iter()
             .map(|history| check_mutation(txn, history, call, mutations[history.key])),
     )?;
+    // Assertions come last: a conflict or another transaction's lock may be the reason why one is wrong.
+    for history in &histories {
+        check_assertion(history, mutations[history.key].assertion)?;
+    }
     for history in histories {
         let (kind, value) = match &mutations[history.key].change {
             Change::Put(value) | Change::Insert(value) => {
@@ -37,6 +43,7 @@ pub(crate) fn prewrite(txn: &mut Txn<'_>, shard: Shard<'_>, call: &Prewrite) -> 
             Change::CheckAbsent => continue,
         };
         let lock = Lock {
+            options: call.options,
             kind,
             start_ts: call.start_ts,
             ttl_ms: call.ttl_ms,
@@ -70,4 +77,17 @@ fn check_mutation(
         }
         verdict => verdict,
     }
+}
+
+fn check_assertion(history: &History<'_>, assertion: Assertion) -> Result<(), OrderedError> {
+    if assertion == Assertion::None || history.head.has_value() == (assertion == Assertion::Exists) {
+        return Ok(());
+    }
+    let newest = history.head.version.as_ref();
+    Err(OrderedError::AssertionFailed {
+        key: history.key.clone(),
+        assertion,
+        start_ts: newest.map_or(0, |version| version.start_ts),
+        commit_ts: newest.map_or(0, |version| version.commit_ts),
+    })
 }

@@ -1,5 +1,6 @@
 //! Determines a transaction's status from its primary key, which alone decides it, and rolls the transaction back if
-//! its lock has expired. Also handles the heartbeats that keep the lock alive.
+//! its lock has expired. For a reader, it pushes the commit timestamp of a live transaction. Also handles the heartbeats
+//! that keep the lock alive.
 
 use bytes::Bytes;
 use quorate_model_common::Txn;
@@ -36,7 +37,7 @@ fn with_lock(
         return Err(OrderedError::PrimaryMismatch(lock).into());
     }
     if !lock.has_expired(call.current_ts) {
-        return Ok(TxnStatus::Locked(lock));
+        return Ok(TxnStatus::Locked(push(txn, history, lock, call)));
     }
     if is_pessimistic && call.met_pessimistic_lock {
         history.unlock(txn);
@@ -44,6 +45,21 @@ fn with_lock(
     }
     history.roll_back(txn, call.start_ts);
     Ok(TxnStatus::RolledBackExpired)
+}
+
+/// Makes a live transaction commit after the reader's timestamp, if its client can take a new commit timestamp. Returns
+/// the lock as it is afterwards.
+fn push(txn: &mut Txn<'_>, mut history: History<'_>, mut lock: LockInfo, call: &CheckStatus) -> LockInfo {
+    if lock.options.min_commit_ts == 0 || lock.lets_pass(call.reader_ts) {
+        return lock;
+    }
+    // Going up to the current timestamp saves a write for the other readers that have already begun.
+    lock.options.min_commit_ts = call.current_ts.max(call.reader_ts + 1);
+    if let Some(stored) = &mut history.head.lock {
+        stored.options = lock.options;
+    }
+    history.save(txn);
+    lock
 }
 
 fn without_lock(

@@ -5,10 +5,12 @@ use bytes::Buf;
 use quorate_model_common::Space;
 use quorate_model_common::layout::{HEADER_BYTES, malformed};
 use quorate_model_common::txn::Order;
+use quorate_proto::Feature;
 use quorate_proto::ordered::{Column, KEY_BYTES_MAX};
 use quorate_storage::engine::{EngineError, Pair, View};
 
 use super::key::{decode_key, encoded_len, put_encoded};
+use super::record::Head;
 use crate::Shard;
 
 /// The first byte of every row of this model.
@@ -23,7 +25,7 @@ pub(crate) enum Family {
     RawDefault = 0,
     RawWrite = 1,
     RawLock = 2,
-    /// A key's [`Head`](super::record::Head).
+    /// A key's [`Head`].
     Head = 3,
     /// An index of locked keys, for finding locks without reading all heads. The value is the lock's start timestamp.
     Lock = 4,
@@ -55,6 +57,13 @@ pub fn is_row_body(body: &[u8]) -> bool {
         Some(_) => rest.len() <= KEY_BYTES_MAX,
         None => false,
     }
+}
+
+/// The feature that has introduced a row like this one, if it is newer than the ordered key spaces themselves.
+#[must_use]
+pub fn feature_of_pair(key: &[u8], value: &[u8]) -> Option<Feature> {
+    let is_head = key.first() == Some(&KIND) && key.get(HEADER_BYTES) == Some(&(Family::Head as u8));
+    (is_head && Head::has_lock_options(value)).then_some(Feature::TikvTransactions)
 }
 
 impl Family {

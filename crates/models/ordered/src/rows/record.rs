@@ -2,11 +2,14 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_model_common::layout::malformed;
-use quorate_proto::ordered::{LockInfo, LockKind};
+use quorate_proto::ordered::{LockInfo, LockKind, LockOptions};
 use quorate_storage::engine::EngineError;
 
 /// Longer values get a row of their own, so that they are written once.
 pub(crate) const SHORT_VALUE_BYTES_MAX: usize = 255;
+
+/// Begins a lock that has options. Any other lock begins with its kind, which is lower.
+const WITH_OPTIONS: u8 = 4;
 
 /// A key's lock, newest version and the bounds of its history. Most calls need no other row.
 #[derive(Default, PartialEq, Eq, Debug)]
@@ -23,6 +26,7 @@ pub(crate) struct Head {
 /// A transaction's lock on a key, with the value that it will commit. See [`LockInfo`] for the fields.
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct Lock {
+    pub(crate) options: LockOptions,
     pub(crate) kind: LockKind,
     pub(crate) start_ts: u64,
     pub(crate) ttl_ms: u64,
@@ -64,6 +68,11 @@ pub(crate) struct Marks {
 }
 
 impl Head {
+    /// Whether an encoded head has a lock with options.
+    pub(crate) fn has_lock_options(row: &[u8]) -> bool {
+        row.starts_with(&[1, WITH_OPTIONS])
+    }
+
     pub(crate) fn has_value(&self) -> bool {
         self.version
             .as_ref()
@@ -80,6 +89,7 @@ impl Lock {
             // Clients interpret a TTL of 0 as a transaction that has ended.
             ttl_ms: self.ttl_ms.max(1),
             for_update_ts: self.for_update_ts,
+            options: self.options,
             kind: self.kind,
         }
     }
@@ -146,7 +156,7 @@ macro_rules! fields_in_order {
 
 fields_in_order! {
     Head: lock, version, oldest_commit_ts, marks;
-    Lock: kind, start_ts, ttl_ms, for_update_ts, primary, value;
+    Lock: options, kind, start_ts, ttl_ms, for_update_ts, primary, value;
     Version: start_ts, commit_ts, value;
     Ending: start_ts, ts;
     Marks: oldest_start_ts, newest;
@@ -213,6 +223,28 @@ impl Record for Value {
             2 => Some(Self::Long),
             _ => None,
         }
+    }
+}
+
+/// Default options take no bytes, so that nodes without `Feature::TikvTransactions` can read the lock.
+impl Record for LockOptions {
+    fn put(&self, out: &mut Vec<u8>) {
+        if *self != Self::default() {
+            out.push(WITH_OPTIONS);
+            self.min_commit_ts.put(out);
+            self.txn_size.put(out);
+        }
+    }
+
+    fn take(from: &mut Bytes) -> Option<Self> {
+        if from.first() != Some(&WITH_OPTIONS) {
+            return Some(Self::default());
+        }
+        from.advance(1);
+        Some(Self {
+            min_commit_ts: Record::take(from)?,
+            txn_size: Record::take(from)?,
+        })
     }
 }
 

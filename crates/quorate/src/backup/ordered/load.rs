@@ -5,7 +5,8 @@
 use bytes::Bytes;
 use quorate_client::resp::Reply;
 use quorate_proto::ordered::{
-    Change, Column, KeyRange, Mutation, OrderedAnswer, OrderedError, OrderedPiece, OrderedWrite, Prewrite,
+    Change, Column, KeyRange, LockOptions, Mutation, OrderedAnswer, OrderedError, OrderedPiece, OrderedWrite,
+    Prewrite,
 };
 use quorate_request::KeySpace;
 
@@ -83,6 +84,7 @@ async fn commit(cluster: &Cluster, all: &[Pair]) -> Result<(), Failure> {
             primary: all[0].0.clone(),
             ttl_ms: LOCK_TTL_MS,
             for_update_ts: 0,
+            options: LockOptions::default(),
             mutations: pairs
                 .iter()
                 .cloned()

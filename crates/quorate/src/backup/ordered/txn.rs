@@ -84,7 +84,7 @@ async fn piece(
         let has_asked = at != ts.into();
         for (key, found) in page.pairs {
             match found {
-                Found::Value(value) => pairs.push((key, value)),
+                Found::Value(value) | Found::Version { value, .. } => pairs.push((key, value)),
                 Found::Locked(_) if has_asked => {
                     rest = range.starting_at(&key);
                     break;
@@ -114,6 +114,7 @@ async fn outcome(cluster: &Cluster, lock: &LockInfo) -> Result<Option<u64>, Fail
             primary: lock.primary.clone(),
             start_ts: lock.start_ts,
             current_ts,
+            reader_ts: 0,
             rolls_back_missing: lock.has_expired(current_ts),
             met_pessimistic_lock: false,
         });

@@ -193,7 +193,7 @@ impl<T: Wire> Wire for Option<T> {
         }
     }
     fn take(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
-        let is_some = bool::take(reader, what)?;
+        let is_some = <bool as Wire>::take(reader, what)?;
         is_some.then(|| T::take(reader, what)).transpose()
     }
     #[cfg(test)]

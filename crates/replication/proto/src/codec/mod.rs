@@ -14,6 +14,7 @@
 //!
 //! Stored values begin with a version byte. Messages do not: the peers' handshake agrees on a protocol version.
 
+mod added;
 mod declare;
 mod encodings;
 mod error;
@@ -23,6 +24,7 @@ mod raft;
 mod reader;
 mod span;
 
+pub(crate) use added::Added;
 pub(crate) use declare::{Usual, Wire, least, only, wire};
 pub(crate) use encodings::{AtMost, Fixed, bytes_len, ids, put_bytes, put_list, put_varint, varint_len};
 pub use error::{DecodeError, DecodeProblem};

@@ -175,4 +175,14 @@ impl<'a> Reader<'a> {
             left => Err(self.error(what, DecodeProblem::Trailing(left))),
         }
     }
+
+    /// Advances past `prefix` if it comes next, and returns whether it did.
+    #[inline]
+    pub(crate) fn skip(&mut self, prefix: &[u8]) -> bool {
+        let is_next = self.source[self.at..].starts_with(prefix);
+        if is_next {
+            self.at += prefix.len();
+        }
+        is_next
+    }
 }

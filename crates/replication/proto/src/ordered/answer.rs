@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
-use super::{KeyRange, Limit};
+use super::{Assertion, KeyRange, Limit, LockOptions, Ticket, WaitEdge};
 use crate::Answer;
-use crate::codec::{Fixed, wire};
+use crate::codec::{Added, Fixed, wire};
 
 wire! {
     /// The result of an [`OrderedRead`](super::OrderedRead) or [`OrderedWrite`](super::OrderedWrite).
@@ -40,6 +40,11 @@ wire! {
             /// What is left, in this shard or the following ones.
             rest: Option<KeyRange>,
         } = 8,
+        /// The deadlock detector knows of no deadlock. The ticket goes into the waiter's next report.
+        Waiting(Ticket) = 9,
+        /// The waiter is in a deadlock, and must give up. The cycle begins with its own wait, and each holder is the
+        /// waiter of the next edge.
+        Deadlock(Vec<WaitEdge>) = 10,
     }
 
     /// What a read finds at a key.
@@ -51,6 +56,13 @@ wire! {
         Value(Bytes) = 1,
         /// The key is locked, and its value depends on how that transaction ends.
         Locked(Box<LockInfo>) = 2,
+        /// A value, for a read that wants commit timestamps.
+        Version {
+            /// The value.
+            value: Bytes,
+            /// When it was committed.
+            commit_ts: u64 as Fixed,
+        } = 3,
     }
 
     /// One page of a scan, read from a consistent state of one shard.
@@ -88,6 +100,8 @@ wire! {
         pub ttl_ms: u64,
         /// 0 in an optimistic transaction.
         pub for_update_ts: u64,
+        /// What its prewrite has stored, with `min_commit_ts` as readers have raised it since.
+        pub options: LockOptions as Added,
         /// What it is for.
         pub kind: LockKind,
     }
@@ -190,6 +204,30 @@ wire! {
         /// The call, or its answer, exceeds a limit.
         #[error("{0}")]
         TooLarge(Limit) = 11,
+        /// A reader has passed the transaction's locks. The client must commit again, with a new timestamp.
+        #[error("the commit timestamp {commit_ts} is too early: a reader has pushed the transaction to {min_commit_ts}")]
+        CommitTsExpired {
+            /// The primary key.
+            key: Bytes,
+            /// The transaction.
+            start_ts: u64 as Fixed,
+            /// The timestamp that was refused.
+            commit_ts: u64 as Fixed,
+            /// The lowest timestamp that is accepted.
+            min_commit_ts: u64 as Fixed,
+        } = 12,
+        /// A mutation's assertion is wrong.
+        #[error("the assertion about a key's existence is wrong")]
+        AssertionFailed {
+            /// The key.
+            key: Bytes,
+            /// What was asserted.
+            assertion: Assertion,
+            /// The start timestamp of the key's newest version; 0 if it has none.
+            start_ts: u64 as Fixed,
+            /// The commit timestamp of that version, or 0.
+            commit_ts: u64 as Fixed,
+        } = 13,
     }
 }
 
@@ -208,7 +246,32 @@ impl OrderedAnswer {
             Self::Swapped { previous, .. } => previous.as_ref().map_or(0, Bytes::len),
             Self::Status(TxnStatus::Locked(lock)) => lock.bytes(),
             Self::Locks { locks, .. } => locks.iter().map(LockInfo::bytes).sum(),
-            Self::Done | Self::Step { .. } | Self::Status(_) => 0,
+            Self::Deadlock(cycle) => cycle.iter().map(|edge| edge.key.len()).sum(),
+            Self::Done | Self::Step { .. } | Self::Status(_) | Self::Waiting(_) => 0,
+        }
+    }
+
+    /// Removes the [`LockOptions`] from all its locks, for a program that may be of a release without them.
+    pub fn remove_lock_options(&mut self) {
+        let remove = |lock: &mut LockInfo| lock.options = LockOptions::default();
+        let remove_from = |found: &mut Found| {
+            if let Found::Locked(lock) = found {
+                remove(lock);
+            }
+        };
+        match self {
+            Self::Refused(errors) => {
+                for error in errors {
+                    if let OrderedError::Locked(lock) | OrderedError::PrimaryMismatch(lock) = error {
+                        remove(lock);
+                    }
+                }
+            }
+            Self::Values(values) => values.iter_mut().for_each(remove_from),
+            Self::Page(page) => page.pairs.iter_mut().for_each(|(_, found)| remove_from(found)),
+            Self::Status(TxnStatus::Locked(lock)) => remove(lock),
+            Self::Locks { locks, .. } => locks.iter_mut().for_each(remove),
+            _ => {}
         }
     }
 }
@@ -232,7 +295,7 @@ impl Found {
     pub fn bytes(&self) -> usize {
         match self {
             Self::Nothing => 0,
-            Self::Value(value) => value.len(),
+            Self::Value(value) | Self::Version { value, .. } => value.len(),
             Self::Locked(lock) => lock.bytes(),
         }
     }
@@ -243,6 +306,17 @@ impl LockInfo {
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.key.len() + self.primary.len()
+    }
+
+    /// Whether this lock proves that its transaction is not in the snapshot at `read_ts`, so that the reader may ignore
+    /// all its locks. Only the lock of the primary key can, since it shows that the transaction has not committed yet.
+    #[must_use]
+    pub fn lets_pass(&self, read_ts: u64) -> bool {
+        // A read of the newest versions takes place now. A client takes its commit timestamp after it has prewritten the
+        // primary key, and so after the timestamp of a reader that finds the lock still pessimistic.
+        let commits_later =
+            read_ts == u64::MAX || self.kind == LockKind::Pessimistic || read_ts < self.options.min_commit_ts;
+        self.key == self.primary && commits_later
     }
 
     /// Whether the lock's TTL has passed. Only the physical part of the timestamps counts, and `u64::MAX` expires any
@@ -263,6 +337,8 @@ impl OrderedError {
             Self::Conflict { key, .. }
             | Self::AlreadyExists { key }
             | Self::LockNotFound { key }
+            | Self::CommitTsExpired { key, .. }
+            | Self::AssertionFailed { key, .. }
             | Self::OutsideShard { key, .. } => key.len(),
             _ => 0,
         }

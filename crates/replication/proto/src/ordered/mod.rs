@@ -10,6 +10,7 @@ mod backup;
 mod limits;
 mod range;
 mod read;
+mod wait;
 mod write;
 
 pub use answer::{Found, LockInfo, LockKind, OrderedAnswer, OrderedError, ScanPage, Stop, TxnStatus};
@@ -17,7 +18,10 @@ pub use backup::OrderedPiece;
 pub use limits::{ANSWER_BYTES_MAX, BATCH_BYTES_MAX, BATCH_KEYS_MAX, KEY_BYTES_MAX, Limit, VALUE_BYTES_MAX};
 pub use range::KeyRange;
 pub use read::{Column, OrderedRead, ReadAt, Scan};
-pub use write::{Change, CheckStatus, Guard, Mutation, OrderedWrite, PessimisticLock, Prewrite};
+pub use wait::{LockWait, Ticket, WaitEdge};
+pub use write::{
+    Assertion, Change, CheckStatus, Guard, LockOptions, Mutation, OrderedWrite, PessimisticLock, Prewrite,
+};
 
 use bytes::Bytes;
 

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::KeyRange;
-use crate::codec::{Fixed, wire};
-use crate::{ForwardBody, Query};
+use crate::codec::{Added, Fixed, wire};
+use crate::{Feature, ForwardBody, Query};
 
 wire! {
     /// A read of ordered keys. Each variant names the [`OrderedAnswer`](super::OrderedAnswer) that it gets unless it is
@@ -77,6 +77,9 @@ wire! {
     pub struct ReadAt {
         /// Commits at or before it are seen; `u64::MAX` for the newest.
         pub ts: u64 as Fixed,
+        /// Whether values are answered as [`Found::Version`](super::Found::Version). A lock has no commit timestamp, so
+        /// `committed` is then of no help: its locks are reported.
+        pub wants_commit_ts: bool as Added,
         /// The start timestamps of transactions known not to commit by `ts`. Their locks are ignored.
         pub ignored: BTreeSet<u64>,
         /// The start timestamps of transactions known to have committed by `ts`. Their locks are read as committed
@@ -101,6 +104,15 @@ wire! {
 }
 
 impl OrderedRead {
+    /// The feature that the cluster needs before this read may be sent.
+    #[must_use]
+    pub fn feature(&self) -> Feature {
+        match self {
+            Self::Get { at, .. } | Self::Scan { at, .. } if at.wants_commit_ts => Feature::TikvTransactions,
+            _ => Feature::OrderedKeys,
+        }
+    }
+
     /// Whether it is for the key space `raw`, and not for `txn`.
     #[must_use]
     pub fn is_raw(&self) -> bool {
@@ -171,6 +183,7 @@ impl From<u64> for ReadAt {
     fn from(ts: u64) -> Self {
         Self {
             ts,
+            wants_commit_ts: false,
             ignored: BTreeSet::new(),
             committed: BTreeSet::new(),
         }

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::{Column, KeyRange};
-use crate::codec::{Fixed, wire};
-use crate::{ForwardBody, Op};
+use crate::codec::{Added, Fixed, wire};
+use crate::{Feature, ForwardBody, Op};
 
 wire! {
     /// A write of ordered keys. Each variant names the [`OrderedAnswer`](super::OrderedAnswer) that it gets unless it
@@ -121,6 +121,16 @@ wire! {
             /// All locks of transactions older than this have been resolved, in all shards. Nothing newer is removed.
             resolved_ts: u64 as Fixed,
         } = 15,
+        /// Like [`OrderedWrite::PessimisticRollback`], for all of the transaction's pessimistic locks in a range. Answers
+        /// `Step`.
+        PessimisticRollbackRange {
+            /// The transaction.
+            start_ts: u64 as Fixed,
+            /// Locks that were taken for a later timestamp stay.
+            for_update_ts: u64 as Fixed,
+            /// The keys to search.
+            range: KeyRange,
+        } = 16,
     }
 
     /// See [`OrderedWrite::Prewrite`].
@@ -134,8 +144,21 @@ wire! {
         pub ttl_ms: u64,
         /// 0 in an optimistic transaction.
         pub for_update_ts: u64,
+        /// What is stored in each lock.
+        pub options: LockOptions as Added,
         /// The changes. Of several for one key, the last wins.
         pub mutations: Vec<Mutation>,
+    }
+
+    /// What TiKV's clients keep in a lock for those who meet it.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+    pub struct LockOptions {
+        /// The primary key cannot be committed at a lower timestamp. Readers raise it, so that they need not wait. If it
+        /// is 0 they must not, because the client does not repeat a commit with a later timestamp.
+        pub min_commit_ts: u64,
+        /// How many keys the transaction locks in this shard, or 0 if that is not known. Clients resolve the locks of a
+        /// large transaction all at once.
+        pub txn_size: u64,
     }
 
     /// What a transaction does to a key.
@@ -145,8 +168,22 @@ wire! {
         pub key: Bytes,
         /// The change to the key.
         pub change: Change,
+        /// What the client believes about the key.
+        pub assertion: Assertion as Added,
         /// The conflict check for the key.
         pub guard: Guard,
+    }
+
+    /// A client's belief about a key's newest version. A SQL layer uses it to notice that an index and its table disagree.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+    pub enum Assertion {
+        /// Nothing is checked.
+        #[default]
+        None = 0,
+        /// The key has a value.
+        Exists = 1,
+        /// The key has no value.
+        Absent = 2,
     }
 
     /// A transaction's change to one key.
@@ -185,6 +222,9 @@ wire! {
         pub start_ts: u64 as Fixed,
         /// The current timestamp, against which the TTL is checked. `u64::MAX` expires any lock.
         pub current_ts: u64 as Fixed,
+        /// The timestamp of the read that has met the lock, or 0. A live transaction is made to commit after it, if its
+        /// lock allows that: see [`LockOptions::min_commit_ts`].
+        pub reader_ts: u64 as Added,
         /// Whether to roll back a transaction of which there is no lock or record. Otherwise its prewrite may still
         /// arrive.
         pub rolls_back_missing: bool,
@@ -229,10 +269,28 @@ impl OrderedWrite {
             Self::ResolveKeys { .. } => "resolve keys",
             Self::PessimisticLock { .. } => "pessimistic lock",
             Self::PessimisticRollback { .. } => "pessimistic rollback",
+            Self::PessimisticRollbackRange { .. } => "pessimistic rollback of a range",
             Self::Heartbeat { .. } => "heartbeat",
             Self::DestroyRange { .. } => "destroy range",
             Self::RaiseSafePoint { .. } => "raise safe point",
             Self::Collect { .. } => "collect",
+        }
+    }
+
+    /// The feature that the cluster needs before this write may be proposed.
+    #[must_use]
+    pub fn feature(&self) -> Feature {
+        let asserts = |mutation: &Mutation| mutation.assertion != Assertion::None;
+        match self {
+            Self::Prewrite(call)
+                if call.options != LockOptions::default() || call.mutations.iter().any(asserts) =>
+            {
+                Feature::TikvTransactions
+            }
+            Self::CheckStatus(CheckStatus { reader_ts: 1.., .. }) | Self::PessimisticRollbackRange { .. } => {
+                Feature::TikvTransactions
+            }
+            _ => Feature::OrderedKeys,
         }
     }
 
@@ -260,6 +318,7 @@ impl OrderedWrite {
             | Self::Heartbeat { primary: key, .. } => (at == 0).then_some(key),
             Self::RawDeleteRange { .. }
             | Self::Resolve { .. }
+            | Self::PessimisticRollbackRange { .. }
             | Self::DestroyRange { .. }
             | Self::RaiseSafePoint { .. }
             | Self::Collect { .. } => None,
@@ -293,6 +352,7 @@ impl OrderedWrite {
         match self {
             Self::RawDeleteRange { range, .. }
             | Self::Resolve { range, .. }
+            | Self::PessimisticRollbackRange { range, .. }
             | Self::DestroyRange { range }
             | Self::RaiseSafePoint { range, .. }
             | Self::Collect { range, .. } => Some(range),
@@ -330,6 +390,7 @@ impl Mutation {
         Self {
             key: key.into(),
             change,
+            assertion: Assertion::None,
             guard: Guard::SinceStart,
         }
     }

@@ -5,7 +5,7 @@ use quorate_proto::ordered::OrderedPiece;
 use quorate_proto::*;
 
 use super::Gen;
-use super::ordered::{MESSAGES, PIECES};
+use super::ordered::{MESSAGES, PIECES, TIKV_TRANSACTIONS};
 
 /// One encoding: `generate` makes the bytes of a random value, and `again` decodes bytes and re-encodes them.
 pub(crate) struct Form {
@@ -198,6 +198,11 @@ pub(crate) const FORMS: &[Form] = &[
             let kind = g.below(MESSAGES as u64) as usize;
             peer(&g.ordered_message(kind))
         },
+        again: peer_again,
+    },
+    Form {
+        name: "message of TiKV's transactions",
+        generate: |g| peer(&TIKV_TRANSACTIONS[g.below(TIKV_TRANSACTIONS.len() as u64) as usize](g)),
         again: peer_again,
     },
     Form {

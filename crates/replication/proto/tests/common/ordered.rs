@@ -35,6 +35,7 @@ const WRITES: &[Make<OrderedWrite>] = &[
             primary: g.bytes(),
             ttl_ms: g.u64(),
             for_update_ts: g.u64(),
+            options: LockOptions::default(),
             mutations: g.mutations(),
         })
     },
@@ -52,6 +53,7 @@ const WRITES: &[Make<OrderedWrite>] = &[
             primary: g.bytes(),
             start_ts: g.u64(),
             current_ts: g.u64(),
+            reader_ts: 0,
             rolls_back_missing: g.bool(),
             met_pessimistic_lock: g.bool(),
         })
@@ -250,6 +252,93 @@ const OTHER_MESSAGES: &[Make<PeerMessage>] = &[
     },
 ];
 
+/// The messages of `Feature::TikvTransactions`.
+pub(crate) const TIKV_TRANSACTIONS: &[Make<PeerMessage>] = &[
+    |g| {
+        let mut mutations = g.mutations();
+        (mutations[0].assertion, mutations[1].assertion) = (Assertion::Absent, Assertion::Exists);
+        let prewrite = Prewrite {
+            start_ts: g.u64(),
+            primary: g.bytes(),
+            ttl_ms: g.u64(),
+            for_update_ts: g.u64(),
+            options: g.lock_options(),
+            mutations,
+        };
+        g.request(OrderedWrite::Prewrite(prewrite).into())
+    },
+    |g| {
+        let check = CheckStatus {
+            primary: g.bytes(),
+            start_ts: g.u64(),
+            current_ts: g.u64(),
+            reader_ts: g.u64().max(1),
+            rolls_back_missing: g.bool(),
+            met_pessimistic_lock: g.bool(),
+        };
+        g.request(OrderedWrite::CheckStatus(check).into())
+    },
+    |g| {
+        let rollback = OrderedWrite::PessimisticRollbackRange {
+            start_ts: g.u64(),
+            for_update_ts: g.u64(),
+            range: g.key_range(),
+        };
+        g.request(rollback.into())
+    },
+    |g| {
+        let read = OrderedRead::Get {
+            at: ReadAt {
+                wants_commit_ts: true,
+                ..g.read_at()
+            },
+            keys: g.list(Gen::bytes),
+        };
+        g.request(read.into())
+    },
+    |g| {
+        let wait = LockWait::new(g.u64(), [(g.u64(), g.bytes())], Some(g.ticket()));
+        g.request(ForwardBody::Read(Query::LockWait(wait.into())))
+    },
+    |g| {
+        let lock = LockInfo {
+            options: g.lock_options(),
+            ..g.lock()
+        };
+        let version = Found::Version {
+            value: g.bytes(),
+            commit_ts: g.u64(),
+        };
+        response(OrderedAnswer::Values(vec![Found::Locked(lock.into()), version]).into())
+    },
+    |g| response(OrderedAnswer::Waiting(g.ticket()).into()),
+    |g| {
+        response(
+            OrderedAnswer::Deadlock(vec![WaitEdge {
+                waiter: g.u64(),
+                holder: g.u64(),
+                key: g.bytes(),
+            }])
+            .into(),
+        )
+    },
+    |g| {
+        let expired = OrderedError::CommitTsExpired {
+            key: g.bytes(),
+            start_ts: g.u64(),
+            commit_ts: g.u64(),
+            min_commit_ts: g.u64(),
+        };
+        let failed = OrderedError::AssertionFailed {
+            key: g.bytes(),
+            assertion: Assertion::Exists,
+            start_ts: g.u64(),
+            commit_ts: g.u64(),
+        };
+        response(OrderedAnswer::Refused(vec![expired, failed]).into())
+    },
+];
+
 pub(crate) const PIECES: &[Make<OrderedPiece>] = &[
     |g| {
         OrderedPiece::RawShard(Moment {
@@ -354,6 +443,7 @@ impl Gen {
     fn read_at(&mut self) -> ReadAt {
         ReadAt {
             ts: self.u64(),
+            wants_commit_ts: false,
             ignored: self.list(Gen::u64).into_iter().collect(),
             committed: self.list(Gen::u64).into_iter().collect(),
         }
@@ -365,12 +455,25 @@ impl Gen {
             start_ts: self.u64(),
             ttl_ms: self.u64(),
             for_update_ts: self.u64(),
+            options: LockOptions::default(),
             kind: self.one_of([
                 LockKind::Put,
                 LockKind::Delete,
                 LockKind::Lock,
                 LockKind::Pessimistic,
             ]),
+        }
+    }
+    fn lock_options(&mut self) -> LockOptions {
+        LockOptions {
+            min_commit_ts: self.u64().max(1),
+            txn_size: self.u64(),
+        }
+    }
+    fn ticket(&mut self) -> Ticket {
+        Ticket {
+            term: self.term(),
+            count: self.u64(),
         }
     }
     fn mutations(&mut self) -> Vec<Mutation> {
@@ -384,6 +487,7 @@ impl Gen {
         all.map(|(change, guard)| Mutation {
             key: self.bytes(),
             change,
+            assertion: Assertion::None,
             guard,
         })
         .into()

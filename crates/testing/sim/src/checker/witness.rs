@@ -89,6 +89,10 @@ impl Witness {
             Payload::ConfChange(_) => vec![None],
             Payload::Normal(data) => match LogCommand::decode(data) {
                 // Ordered key spaces have their own checker.
+                Ok(LogCommand {
+                    op: proto::Op::Ordered(_),
+                    ..
+                }) => return,
                 Ok(command) if command.op.feature() == Some(proto::Feature::OrderedKeys) => return,
                 Ok(command) => {
                     let ops = command.op.into_single_writes().into_iter();

@@ -18,6 +18,7 @@ use quorate_store::ClientOutcome;
 
 use super::isolation::Record;
 use super::keys::{Wanted, any_key};
+use super::waits::Waits;
 use crate::counts::OrderedCounts;
 use crate::linearizability::{History, Unit};
 use crate::plan::OrderedPlan;
@@ -48,6 +49,7 @@ pub(super) struct Shared {
     /// By start timestamp.
     pub(super) transactions: BTreeMap<u64, Record>,
     pub(super) raw: History,
+    pub(super) waits: Waits,
     /// The highest safe point that a client has asked for.
     pub(super) released_ts: u64,
     /// The timestamps of all snapshots that a client has tried to hold.
@@ -75,6 +77,7 @@ impl SimLink {
             actions: Vec::new(),
             transactions: BTreeMap::new(),
             raw: History::new(Unit::Microseconds),
+            waits: Waits::default(),
             released_ts: 0,
             holds: Vec::new(),
             counts: OrderedCounts::default(),
@@ -122,7 +125,12 @@ impl SimLink {
 
     /// Sleeps for up to `us_max`. Returns whether the safety phase is still running.
     pub(super) async fn think(&self, us_max: u64) -> bool {
-        let us = 1 + self.below(us_max);
+        self.think_until(self.now_us() + self.below(us_max)).await
+    }
+
+    /// Like [`Self::think`], until just after this time.
+    pub(super) async fn think_until(&self, until_us: u64) -> bool {
+        let us = 1 + until_us - self.now_us();
         self.wait(Action::Sleep { us }).await;
         !self.shared().is_healing
     }

@@ -5,15 +5,18 @@
 //! | --- | --- |
 //! | `link` | a client's connection, which delays requests and simulates crashes |
 //! | `transactions`, `raw` | the client programs |
+//! | `tikv` | programs that use locks as TiKV's Go client does |
 //! | `keys`, `splits` | the keys and ranges, and splits between them |
-//! | `isolation` | the checker for snapshot isolation |
+//! | `isolation`, `waits` | the checkers for snapshot isolation and for deadlocks |
 
 mod isolation;
 mod keys;
 mod link;
 mod raw;
 mod splits;
+mod tikv;
 mod transactions;
+mod waits;
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -57,10 +60,13 @@ impl Ordered {
             return ordered;
         }
         for _ in 0..plan.clients {
-            ordered.begin(cluster, Box::pin(transactions::client(link.clone())));
+            ordered.begin(cluster, Box::pin(client(link.clone())));
         }
         for client in 0..2 {
             ordered.begin(cluster, Box::pin(raw::client(link.clone(), client)));
+        }
+        for _ in 0..3 {
+            ordered.begin(cluster, Box::pin(tikv::contender(link.clone())));
         }
         ordered.begin(cluster, Box::pin(transactions::backups(link.clone())));
         ordered.begin(cluster, Box::pin(splits::operator(link)));
@@ -205,4 +211,17 @@ impl Ordered {
         }
         Ok(())
     }
+}
+
+/// A client of transactional keys, which runs one random transaction after the other.
+async fn client(link: SimLink) -> Result<(), Violation> {
+    while link.think(link.plan.think_us_max).await {
+        match link.below(8) {
+            0 => _ = tikv::pessimistic(&link.with_faults()).await,
+            1 => transactions::read_the_past(&link).await?,
+            2 if link.one_in(2) => _ = tikv::passing_read(&link, link.any_key()).await,
+            _ => transactions::optimistic(&link).await?,
+        }
+    }
+    Ok(())
 }

@@ -1,4 +1,4 @@
-//! The client programs for transactional keys: optimistic and pessimistic transactions, reads of old snapshots, and
+//! The client programs for transactional keys: optimistic transactions, reads of old snapshots, and
 //! backups that hold back MVCC garbage collection.
 
 use std::time::Duration;
@@ -6,10 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_client_core::ordered::{Pair, Range, Transaction, Txn};
 use quorate_client_core::{Effect, Error, Reason};
-use quorate_proto::ordered::{
-    Change, Found, Guard, Mutation, OrderedAnswer, OrderedError, OrderedWrite, PessimisticLock, Prewrite,
-};
-use quorate_proto::{Answer, SafePointCommand, TIMESTAMP_COUNT_BITS};
+use quorate_proto::{SafePointCommand, TIMESTAMP_COUNT_BITS};
 
 use super::isolation::{self, Read, Record, Told};
 use super::keys::{KEYS, Wanted};
@@ -22,23 +19,12 @@ const RECEIPTS: &str = "z/";
 
 /// A handle to a transaction's record.
 #[derive(Clone, Copy)]
-struct RecordHandle<'a> {
+pub(super) struct RecordHandle<'a> {
     link: &'a SimLink,
     start_ts: u64,
 }
 
-pub(super) async fn client(link: SimLink) -> Result<(), Violation> {
-    while link.think(link.plan.think_us_max).await {
-        match link.below(8) {
-            0 => _ = pessimistic(&link.with_faults()).await,
-            1 => read_the_past(&link).await?,
-            _ => optimistic(&link).await?,
-        }
-    }
-    Ok(())
-}
-
-async fn optimistic(link: &SimLink) -> Result<(), Violation> {
+pub(super) async fn optimistic(link: &SimLink) -> Result<(), Violation> {
     let txn = Txn::new(link.with_faults()).lock_ttl(Duration::from_millis(link.plan.lock_ttl_ms));
     let (begun_us, mut last) = (link.now_us(), None);
     let work = async |transaction: &mut Transaction<SimLink>| {
@@ -69,87 +55,8 @@ async fn optimistic(link: &SimLink) -> Result<(), Violation> {
     Ok(())
 }
 
-/// A pessimistic transaction in the style of TiKV's clients, which may prewrite the primary key last. At the first
-/// failure it gives up and leaves its locks behind.
-async fn pessimistic(link: &SimLink) -> Option<()> {
-    let ask = async |write: OrderedWrite| match link.ask(Effect::Read, &write.into()).await {
-        Ok(Answer::Ordered(answer)) => Some(*answer),
-        _ => None,
-    };
-    let (txn, begun_us, ttl_ms) = (Txn::new(link.clone()), link.now_us(), link.plan.lock_ttl_ms);
-    let (start_ts, for_update_ts) = (txn.timestamp().await.ok()?, txn.timestamp().await.ok()?);
-    let handle = RecordHandle::begin(link, begun_us, start_ts);
-    handle.change(|record| record.snapshot_ts = for_update_ts);
-    let mut keys = vec![link.any_key(), link.any_key()];
-    keys.dedup();
-    let (primary, value) = (keys[0].clone(), Bytes::from(start_ts.to_string()));
-    for key in &keys {
-        let lock = PessimisticLock {
-            start_ts,
-            primary: primary.clone(),
-            ttl_ms,
-            for_update_ts,
-            keys: vec![(key.clone(), false)],
-            returns_values: true,
-            bytes_max: u32::MAX,
-        };
-        let OrderedAnswer::Values(values) = ask(OrderedWrite::PessimisticLock(lock)).await? else {
-            return None;
-        };
-        let found = match &values[0] {
-            Found::Value(value) => vec![(key.clone(), value.clone())],
-            _ => Vec::new(),
-        };
-        handle.read(Wanted::key(key), found);
-        handle.wrote(key.clone(), Some(value.clone()));
-    }
-    keys.push(handle.receipt());
-    for key in keys.iter().rev() {
-        let guard = if *key == handle.receipt() {
-            Guard::SinceForUpdate
-        } else {
-            Guard::Locked
-        };
-        let mutations = vec![Mutation {
-            key: key.clone(),
-            change: Change::Put(value.clone()),
-            guard,
-        }];
-        let prewrite = Prewrite {
-            start_ts,
-            primary: primary.clone(),
-            ttl_ms,
-            for_update_ts,
-            mutations,
-        };
-        ask(OrderedWrite::Prewrite(prewrite))
-            .await
-            .filter(|answer| *answer == OrderedAnswer::Done)?;
-    }
-    let commit_ts = txn.timestamp().await.ok()?;
-    // Commit only the primary key. Whoever meets the other locks resolves them.
-    handle.ended(
-        match ask(OrderedWrite::Commit {
-            start_ts,
-            commit_ts,
-            keys: vec![primary],
-        })
-        .await
-        {
-            Some(OrderedAnswer::Done) => Some(true),
-            Some(OrderedAnswer::Refused(errors))
-                if matches!(errors[0], OrderedError::LockNotFound { .. }) =>
-            {
-                Some(false)
-            }
-            _ => None,
-        },
-    );
-    Some(())
-}
-
 /// Reads the snapshot of a recent transaction again, which may be about to be garbage collected.
-async fn read_the_past(link: &SimLink) -> Result<(), Violation> {
+pub(super) async fn read_the_past(link: &SimLink) -> Result<(), Violation> {
     let back = link.below(40) as usize;
     let Some(snapshot_ts) = link
         .shared()
@@ -204,6 +111,7 @@ pub(super) async fn last(link: SimLink) -> Result<(), Violation> {
         &receipts.iter().filter_map(start_ts).collect(),
     )?;
     link.shared().counts.commits += receipts.len() as u64;
+    link.shared().waits.check()?;
     // A delayed request to hold a snapshot may have arrived after its release.
     let holds = std::mem::take(&mut link.shared().holds);
     for start_ts in holds {
@@ -232,7 +140,7 @@ fn is_too_old(error: &Error) -> bool {
 }
 
 impl<'a> RecordHandle<'a> {
-    fn begin(link: &'a SimLink, begun_us: u64, start_ts: u64) -> Self {
+    pub(super) fn begin(link: &'a SimLink, begun_us: u64, start_ts: u64) -> Self {
         let record = Record {
             begun_us,
             snapshot_ts: start_ts,
@@ -265,11 +173,11 @@ impl<'a> RecordHandle<'a> {
         retry(self.link, async || txn.hold(&name, 0, Duration::ZERO).await.ok()).await;
     }
 
-    fn change<T>(self, change: impl FnOnce(&mut Record) -> T) -> T {
+    pub(super) fn change<T>(self, change: impl FnOnce(&mut Record) -> T) -> T {
         change(self.link.shared().transactions.entry(self.start_ts).or_default())
     }
 
-    fn receipt(self) -> Bytes {
+    pub(super) fn receipt(self) -> Bytes {
         format!("{RECEIPTS}{}", self.start_ts).into()
     }
 
@@ -303,7 +211,7 @@ impl<'a> RecordHandle<'a> {
         Ok(())
     }
 
-    fn read(self, wanted: Wanted, found: Vec<Pair>) {
+    pub(super) fn read(self, wanted: Wanted, found: Vec<Pair>) {
         self.link.shared().counts.reads += 1;
         self.change(|record| {
             record.reads.push(Read {
@@ -335,14 +243,14 @@ impl<'a> RecordHandle<'a> {
         Ok(())
     }
 
-    fn wrote(self, key: Bytes, value: Option<Bytes>) {
+    pub(super) fn wrote(self, key: Bytes, value: Option<Bytes>) {
         self.change(|record| {
             record.claimed.insert(key.clone());
             record.writes.insert(key, value);
         });
     }
 
-    fn ended(self, has_committed: Option<bool>) {
+    pub(super) fn ended(self, has_committed: Option<bool>) {
         self.link.shared().counts.unknown += u64::from(has_committed.is_none());
         let told = match has_committed {
             Some(true) => Told::Committed {

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_proto::ordered::{
-    Change, CheckStatus, Column, KeyRange, Mutation, OrderedRead, OrderedWrite, Prewrite, Scan,
+    Change, CheckStatus, Column, KeyRange, LockOptions, Mutation, OrderedRead, OrderedWrite, Prewrite, Scan,
 };
 use quorate_proto::{ControlQuery, ForwardBody, Query, SafePointCommand, TIMESTAMP_COUNT_BITS};
 use quorate_request::end_of_prefix;
@@ -89,6 +89,8 @@ fn txn_write(name: &[u8], words: &mut Words<'_>) -> Result<OrderedWrite, Failure
             ttl_ms: words.number()?,
             primary: words.next()?,
             for_update_ts: 0,
+            // Without a `min_commit_ts` no reader pushes these locks, so a commit never needs a second timestamp.
+            options: LockOptions::default(),
             mutations: words.mutations()?,
         }),
         b"heartbeat" => OrderedWrite::Heartbeat {
@@ -120,6 +122,7 @@ fn txn_write(name: &[u8], words: &mut Words<'_>) -> Result<OrderedWrite, Failure
             OrderedWrite::CheckStatus(CheckStatus {
                 start_ts,
                 current_ts,
+                reader_ts: 0,
                 // While the lock that the client has met is within its TTL, the prewrite of the primary key may still
                 // be in flight.
                 rolls_back_missing: current_ts.saturating_sub(start_ts) >> TIMESTAMP_COUNT_BITS >= ttl_ms,

@@ -9,7 +9,9 @@ use crate::wire::Writer;
 pub(crate) fn write(answer: &OrderedAnswer, shape: Shape, writer: &mut Writer<'_>) {
     match answer {
         _ if shape == Shape::Encoded => {
-            let mut bytes = Vec::new();
+            let (mut answer, mut bytes) = (answer.clone(), Vec::new());
+            // The program that makes a backup may be older than the cluster.
+            answer.remove_lock_options();
             answer.encode(&mut bytes);
             writer.bulk(&bytes);
         }
@@ -88,7 +90,7 @@ fn refusal(errors: &[OrderedError], writer: &mut Writer<'_>) {
 pub(crate) fn found(found: &Found, writer: &mut Writer<'_>) {
     match found {
         Found::Nothing => writer.null(),
-        Found::Value(value) => writer.bulk(value),
+        Found::Value(value) | Found::Version { value, .. } => writer.bulk(value),
         Found::Locked(info) => lock(info, writer),
     }
 }
