@@ -122,7 +122,14 @@ fn assert_ordered_keys_are_judged(summary: &Summary, runs: u64) {
     println!("{seen:?}");
     let common = [seen.commits, seen.reads, seen.raw, seen.splits];
     assert!(common.iter().all(|count| *count > runs / 2), "{seen:?}");
-    let rare = [seen.unknown, seen.deaths, seen.too_old];
+    let rare = [
+        seen.unknown,
+        seen.deaths,
+        seen.too_old,
+        seen.pushed,
+        seen.range_rollbacks,
+        seen.deadlocks,
+    ];
     assert!(rare.iter().all(|count| *count >= runs / 8), "{seen:?}");
 }
 

@@ -43,6 +43,9 @@ mod key_spaces;
 #[path = "../../../sim/tests/lab/left_behind.rs"]
 #[allow(dead_code, reason = "its tests are not compiled here")]
 mod left_behind;
+#[path = "../../../sim/tests/lab/locks.rs"]
+#[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
+mod locks;
 #[path = "../../../../replication/storage/tests/log_common/mod.rs"]
 #[allow(dead_code, reason = "other tests use the rest")]
 mod log_common;
@@ -165,8 +168,8 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             3 => workers::use_an_old_worker_link(),
             _ => log_set::crash_at_each_step(),
         }),
-        "batches" | "databases" | "key-spaces" | "recovery" | "scenes" | "schedulers" | "timing"
-        | "zones" => {
+        "batches" | "databases" | "key-spaces" | "locks" | "recovery" | "scenes" | "schedulers"
+        | "timing" | "zones" => {
             let mut result = Ok(());
             component(&mut || {
                 result = match seed % 4 {
@@ -175,6 +178,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
                     _ if suite == "schedulers" => schedulers::half_look_down(seed),
                     _ if suite == "timing" => timing::cut_off_a_patient_leader(seed),
                     _ if suite == "key-spaces" => key_spaces::run(seed),
+                    _ if suite == "locks" => locks::run(seed),
                     _ if suite == "databases" => databases::run(seed),
                     _ if suite == "zones" => zones::run(seed),
                     0 => left_behind::run(seed, &Judged::default()),
@@ -233,6 +237,7 @@ fn seeds(options: &Options, suite: &str) -> u64 {
         "batches" => 2 * batches::all().len() as u64,
         "holds" => store_scenes().len() as u64,
         "key-spaces" => 64,
+        "locks" => 12,
         _ => 400,
     })
 }

@@ -325,14 +325,14 @@ fn timestamps_need_a_quorum_and_can_be_raised(seed: u64) -> Result<(), Violation
 }
 
 /// Two nodes have no replica of a shard, and a snapshot takes several chunks.
-fn five(seed: u64) -> Setup {
+pub(super) fn five(seed: u64) -> Setup {
     let mut setup = Setup::new(5).replicas(3).seed(seed);
     setup.plan.net.wire = true;
     setup.plan.store.snapshot_chunk_bytes = 100;
     setup
 }
 
-fn key(n: u64) -> Bytes {
+pub(super) fn key(n: u64) -> Bytes {
     format!("k{n:02}").into()
 }
 
@@ -344,14 +344,14 @@ fn put(n: u64) -> ForwardBody {
     .into()
 }
 
-fn split(space: KeySpace, n: u64) -> ForwardBody {
+pub(super) fn split(space: KeySpace, n: u64) -> ForwardBody {
     ForwardBody::Manage(Manage::SplitAt(Address::from_key(space, &key(n))))
 }
 
 fn send(world: &mut World, via: usize, body: ForwardBody) -> RequestId {
     let target = match body {
         ForwardBody::Write(Op::Control(_))
-        | ForwardBody::Read(Query::Timestamps { .. } | Query::TxnTimestamps { .. }) => {
+        | ForwardBody::Read(Query::Timestamps { .. } | Query::TxnTimestamps { .. } | Query::LockWait(_)) => {
             Target::Shard(CONTROLLER)
         }
         _ => Target::of_ordered(&body),
@@ -369,7 +369,7 @@ fn outcome(world: &mut World, id: RequestId) -> Result<Option<Answer>, Violation
 }
 
 /// Repeats a request until it is answered.
-fn ask(world: &mut World, via: usize, body: ForwardBody) -> Result<Answer, Violation> {
+pub(super) fn ask(world: &mut World, via: usize, body: ForwardBody) -> Result<Answer, Violation> {
     let until_us = world.now_us() + PATIENCE_US;
     while world.now_us() < until_us {
         world.wait_until("the node is up", PATIENCE_US, |world| world.is_up(via))?;
@@ -382,7 +382,7 @@ fn ask(world: &mut World, via: usize, body: ForwardBody) -> Result<Answer, Viola
     panic!("no answer to {body:?}")
 }
 
-fn timestamp(world: &mut World) -> Result<u64, Violation> {
+pub(super) fn timestamp(world: &mut World) -> Result<u64, Violation> {
     match ask(world, 0, ForwardBody::Read(Query::TxnTimestamps { count: 1 }))? {
         Answer::Int(ts) => Ok(ts as u64),
         other => panic!("{other:?}"),

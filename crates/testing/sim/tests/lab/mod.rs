@@ -34,6 +34,7 @@ mod identities;
 mod key_spaces;
 mod kv;
 mod left_behind;
+mod locks;
 mod lost_majority;
 mod many_keys;
 mod moves;
