@@ -237,23 +237,6 @@ def tx_70_a_commit_with_an_old_context_is_told_the_cure():
 
 
 @check
-def a_deadlock_across_regions_ends_for_the_younger_transaction():
-    # They began six seconds ago.
-    older, younger, newcomer = (start - (6000 << 18) for start in timestamps(3))
-    succeeds(lock_for_update(older, b"left", b"left"))
-    succeeds(lock_for_update(younger, b"right", b"right"))
-    assert lock_for_update(older, b"left", b"right").errors[0].locked.lock_version == younger
-    assert lock_for_update(newcomer, b"left", b"left").errors[0].locked.lock_version == older
-    for not_waited in ({"for_update_ts": now() + (600_000 << 18)}, {"wait_timeout": -1}):
-        assert lock_for_update(younger, b"right", b"left", **not_waited).errors[0].locked.lock_version == older
-    until("a deadlock", lambda: lock_for_update(younger, b"right", b"left").errors[0].deadlock.lock_ts == older)
-    succeeds(tikv.KVPessimisticRollback(keys=[b"right"], start_version=younger))
-    succeeds(lock_for_update(older, b"left", b"right"))
-    for key in (b"left", b"right"):
-        succeeds(tikv.KVPessimisticRollback(keys=[key], start_version=older))
-
-
-@check
 def a_reader_rolls_a_dead_client_back_and_its_late_calls_fail():
     start, both = now(), [("Put", b"f"), ("Put", b"g")]
     succeeds(prewrite(tiny, start, *both, lock_ttl=1))

@@ -46,6 +46,12 @@ fn refusals_are_named_and_dangerous_calls_are_audited() {
 
 #[test]
 #[ignore = "needs grpcio-tools, redis-py"]
+fn readers_pass_writers_and_only_real_deadlocks_are_reported() {
+    with_nodes("locks.py", &[]);
+}
+
+#[test]
+#[ignore = "needs grpcio-tools, redis-py"]
 fn a_certificate_names_the_user_whose_rules_hold() {
     with_nodes("secured.py", &[]);
 }
