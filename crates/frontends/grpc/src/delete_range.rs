@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use quorate_proto::KeySpace;
 use quorate_proto::ordered::{Column, KeyRange, OrderedWrite};
+use tonic::Status;
 
 use crate::errors::Error;
 use crate::messages::kvrpcpb as pb;
@@ -58,7 +59,7 @@ pub(crate) async fn destroy(session: &Session, request: pb::UnsafeDestroyRangeRe
     };
     // The Go client would take a response with a region error for a success.
     audited(session, call, work).await.map_err(|error| match error {
-        Error::Region(error) => Error::invalid(format!("try again: {}", error.message)),
+        Error::Region(error) => Status::unavailable(error.message).into(),
         other => other,
     })
 }

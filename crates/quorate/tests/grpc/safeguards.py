@@ -207,7 +207,8 @@ def a_slow_call_is_logged_with_its_first_key():
 
 @check
 def a_call_ends_at_its_deadline():
-    assert any(kind == HEADERS and flags & END_STREAM for kind, flags in watch_health("50m"))
+    ends = (flags & END_STREAM for kind, flags in watch_health("200m") if kind == HEADERS)
+    assert (next(ends), next(ends)) == (0, END_STREAM)
 
 
 @check
