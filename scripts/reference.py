@@ -1,5 +1,5 @@
 """A real Redis on loopback and a bare connection, for the scripts beside this file."""
-import pathlib, signal, socket, subprocess, sys, tempfile, time
+import os, pathlib, signal, socket, subprocess, sys, tempfile, time
 
 
 def unwind_on_signals():
@@ -74,7 +74,7 @@ def ask(port, *words, seconds=10):
 
 
 class Redis:
-    """Started by `with` and killed at its end."""
+    """The Redis 8 in QUORATE_REDIS_8. Started by `with` and killed at its end."""
 
     def __init__(self, port, *flags):
         self.port, self.flags, self.process = port, flags, None
@@ -94,7 +94,8 @@ class Redis:
         self.scratch.cleanup()
 
     def start(self):
-        args = ["redis-server", "--port", self.port, "--bind", "127.0.0.1", "--dir", self.scratch.name, *self.flags]
+        program = os.environ.get("QUORATE_REDIS_8") or sys.exit("set QUORATE_REDIS_8 to the redis-server of Redis 8")
+        args = [program, "--port", self.port, "--bind", "127.0.0.1", "--dir", self.scratch.name, *self.flags]
         with open(self.log, "a") as log:
             begin = log.tell()
             self.process = subprocess.Popen(list(map(str, args)), stdout=log, stderr=log)

@@ -5,6 +5,7 @@ use std::io::{self, Cursor, Read, Seek, Write};
 
 use bytes::Bytes;
 use quorate_model_redis::Kind;
+use quorate_model_redis::backup::Piece as Stored;
 use quorate_model_redis::commands::dump::{self, put_length, put_string};
 
 use crate::item::{PART_BYTES, parse};
@@ -70,6 +71,31 @@ pub(crate) struct Counters {
 }
 
 impl Piece {
+    /// Converts a group, a consumer or a pending entry. Commands can set neither a consumer's active time nor what
+    /// producers have added, so those are dropped. A released entry goes to the consumer whose name is empty.
+    pub(crate) fn of_group(stored: Stored) -> Option<Self> {
+        Some(match stored {
+            Stored::Group { name, last_id, read } => Self::Group {
+                name,
+                last_id: last_id.0,
+                read: read.unwrap_or(-1),
+            },
+            Stored::Consumer {
+                group, name, seen_ms, ..
+            } => Self::Consumer { group, name, seen_ms },
+            Stored::Pending { group, id, delivery } => Self::Pending {
+                group,
+                id: id.0,
+                at_ms: delivery.shown_ms(),
+                deliveries: delivery.count,
+                consumer: delivery.consumer.unwrap_or_default(),
+            },
+            Stored::History(_) | Stored::Entry(..) | Stored::Idempotence(_) | Stored::Message(..) => {
+                return None;
+            }
+        })
+    }
+
     /// An upper bound on the size of the piece's commands in a transaction.
     pub(crate) fn bytes(&self) -> usize {
         COMMAND_BYTES
@@ -241,7 +267,7 @@ impl<S: Read + Write + Seek> StreamEncoder<S> {
                     pending.extend(id.to_be_bytes().into_iter().chain(at_ms.to_le_bytes()));
                     put_length(pending, *deliveries);
                     *count += 1;
-                    // In a live cluster, the consumer may have been created after the consumers were listed.
+                    // The consumer may be the one for released entries, or in a live cluster newer than the list.
                     let owner = group
                         .consumers
                         .entry(consumer.clone())

@@ -156,7 +156,7 @@ fn info_counts_from_the_reset_and_the_metrics_from_the_start() {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn hits_and_misses_are_those_of_redis() {
     let commands = [
         "SET @ 1,GET @,MGET @ @ #,EXISTS @ #,TOUCH @,STRLEN @,GETRANGE @ 0 1,TTL @,TYPE @,DUMP @,OBJECT ENCODING @,\

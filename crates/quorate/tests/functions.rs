@@ -54,7 +54,7 @@ fn transcript(mut stream: impl Read + Write, lines: &str) -> String {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn replies_are_those_of_redis() {
     let (cluster, redis) = (Cluster::alone(), RedisServer::start());
     open(&cluster, 0, 0);

@@ -166,9 +166,10 @@ impl ScriptRunner {
             deadline: Cell::new(Instant::now()),
             is_killed: RefCell::default(),
         });
-        let asked = Rc::clone(&stop);
+        let (asked, began) = (Rc::clone(&stop), Instant::now());
         Self {
             interpreter: Interpreter::new(limits.memory_bytes, Rc::new(move || asked.is_due()))
+                .with_clock(Rc::new(move || began.elapsed()))
                 .sharing(limits.pool.clone()),
             effects_bytes: 0,
             share: Share::of(&limits.effects),

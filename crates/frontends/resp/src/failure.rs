@@ -4,6 +4,7 @@
 //! them.
 
 use quorate_api::arguments::Invalid;
+use quorate_model_redis::commands::STORED_SPREAD;
 use quorate_proto::Token;
 use quorate_store::RouteMode;
 
@@ -129,11 +130,7 @@ pub(crate) fn partial(reason: &str) -> Text {
 /// reply.
 pub(crate) type Handled = Result<(), Failure>;
 
-/// A shard's error for a command that cannot use the sharded database. Shards store it in ONCE sessions, so it cannot
-/// change, although flushes in transactions and MOVE work at the coordinator.
-const STORED_SPREAD: &[u8] =
-    b"ERR one of the databases is spread over the cluster: it cannot be flushed in a transaction, \
-    nor swapped, nor can a key go from it to another database or back";
+/// Replaces [`STORED_SPREAD`], which is outdated: flushes in transactions and MOVE work at the coordinator.
 const SPREAD: &[u8] =
     b"ERR one of the databases is spread over the cluster, so it cannot be swapped; to flush it, or to \
     move a key to or from it, send that command in proxy mode";
@@ -143,5 +140,5 @@ const SPREAD: &[u8] =
 pub(crate) fn reworded(token: &Token) -> Option<Text> {
     let Token::Error(text) = token else { return None };
     // A script's error ends with the position in the script.
-    Some([SPREAD, text.strip_prefix(STORED_SPREAD)?].concat())
+    Some([SPREAD, text.strip_prefix(STORED_SPREAD.as_bytes())?].concat())
 }

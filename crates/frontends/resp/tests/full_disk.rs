@@ -12,7 +12,7 @@ fn frees(line: &str) -> bool {
         .split([' ', '|'])
         .map(|word| word.to_owned().into())
         .collect();
-    correct(&mut words);
+    correct(&mut words, quorate_proto::CLUSTER_VERSION_MAX);
     frees_space(&[words], 5_000)
 }
 

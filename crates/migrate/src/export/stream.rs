@@ -207,9 +207,12 @@ fn pending(group: &Bytes, reply: &Reply) -> Option<(Id, Piece)> {
     Some((id(at)?, piece))
 }
 
-/// Converts an idle time in milliseconds to a Unix time.
+/// Converts an idle time in milliseconds to a Unix time. An entry that was released has the idle time -1, and the time 0.
 fn since(idle: &Reply) -> Option<u64> {
-    Some(now_ms().saturating_sub(int(idle)?).max(0).unsigned_abs())
+    Some(match int(idle)? {
+        -1 => 0,
+        idle_ms => now_ms().saturating_sub(idle_ms).max(0).unsigned_abs(),
+    })
 }
 
 fn items(reply: &Reply) -> Option<&[Reply]> {

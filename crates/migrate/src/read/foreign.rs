@@ -62,10 +62,7 @@ fn tagged(reader: &mut Reader<impl Input>) -> Option<()> {
 }
 
 /// Reads a count, and calls `one` that many times.
-pub(super) fn each<I: Input>(
-    reader: &mut Reader<I>,
-    one: impl Fn(&mut Reader<I>) -> Option<()>,
-) -> Option<()> {
+fn each<I: Input>(reader: &mut Reader<I>, one: impl Fn(&mut Reader<I>) -> Option<()>) -> Option<()> {
     (0..reader.number()?).try_for_each(|_| one(reader))
 }
 

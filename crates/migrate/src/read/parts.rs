@@ -1,11 +1,11 @@
 //! Reads an RDB-encoded value in parts of bounded size, so that a large collection is never in memory as a whole.
 
 use quorate_model_redis::commands::dump::timed_hash::{self, TimedHash};
-use quorate_model_redis::commands::dump::{self, Input, Reader, Value};
+use quorate_model_redis::commands::dump::{self, Input, Reader, StreamReader, Value};
 use quorate_model_redis::{KEY_BYTES_MAX, Kind};
 use quorate_proto::Field;
 
-use super::stream::{self, Pieces};
+use super::stream::Pieces;
 use crate::item::{Item, Key, PART_BYTES, Part, Reason, WORDS_MAX, weight};
 use crate::stream::Piece;
 
@@ -56,7 +56,7 @@ impl Parts {
     /// Whether values of this encoding can be read.
     pub(super) fn knows(encoding: u8) -> bool {
         dump::kind_of(encoding).is_some()
-            || stream::ENCODINGS.contains(&encoding)
+            || StreamReader::ENCODINGS.contains(&encoding)
             || timed_hash::ENCODINGS.contains(&encoding)
     }
 
@@ -99,7 +99,7 @@ impl Parts {
         } = options;
         if let Some(stream) = &mut self.stream {
             let value = stream.part(reader)?;
-            if stream.is_too_large || !pieces_fit(&self.key.name, &value, bytes_max) {
+            if stream.is_too_large() || !pieces_fit(&self.key.name, &value, bytes_max) {
                 while !stream.is_done() {
                     stream.part(reader)?;
                 }

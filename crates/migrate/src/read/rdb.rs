@@ -9,7 +9,7 @@
 use std::io::Read;
 
 use quorate_model_redis::commands::dump::timed_hash;
-use quorate_model_redis::commands::dump::{Input as _, Reader};
+use quorate_model_redis::commands::dump::{Input as _, REDIS_VERSION_MAX, Reader, VALKEY_VERSION};
 
 use super::foreign::{self, numbers, strings};
 use super::opcode::{
@@ -22,9 +22,6 @@ use crate::item::{Item, Key, LeftOut, Reason, Subject, parse};
 
 pub(super) const HEADER_BYTES: u64 = 9;
 
-/// The newest versions that are known: of Redis 8.8 and of Valkey 9.1.
-const REDIS_VERSION_MAX: u32 = 14;
-const VALKEY_VERSION_MAX: u32 = 80;
 const CHECKSUM_SINCE: u32 = 5;
 
 pub(super) struct Rdb {
@@ -53,11 +50,11 @@ impl Rdb {
             None => (false, header.strip_prefix(b"REDIS")?),
         };
         let version = parse(digits).filter(|_| header.len() as u64 == HEADER_BYTES);
-        let newest = if is_valkey {
-            VALKEY_VERSION_MAX
+        let newest = u32::from(if is_valkey {
+            VALKEY_VERSION
         } else {
             REDIS_VERSION_MAX
-        };
+        });
         Some(match version {
             None | Some(0) => {
                 Err("damaged or cut off at offset 0, within the header of an RDB file".to_owned())

@@ -97,31 +97,21 @@ impl Records {
     fn stream(&mut self, stored: &[Bytes], is_last: bool) -> Option<Vec<Vec<Piece>>> {
         let mut pieces = std::mem::take(&mut self.pieces);
         for bytes in stored {
-            pieces.push(match Stored::decode(bytes)? {
+            match Stored::decode(bytes)? {
                 Stored::History(history) => {
                     self.counters.last_id = history.last_id.0;
                     self.counters.deleted_id = history.deleted_id.0;
                     self.counters.added = history.added.cast_unsigned();
-                    continue;
                 }
                 Stored::Entry(id, fields) => {
                     self.counters.length += 1;
-                    Piece::Entry(id.0, decode_elements(fields).collect::<Result<_, _>>().ok()?)
+                    pieces.push(Piece::Entry(
+                        id.0,
+                        decode_elements(fields).collect::<Result<_, _>>().ok()?,
+                    ));
                 }
-                Stored::Group { name, last_id, read } => Piece::Group {
-                    name,
-                    last_id: last_id.0,
-                    read: read.unwrap_or(-1),
-                },
-                Stored::Consumer { group, name, seen_ms } => Piece::Consumer { group, name, seen_ms },
-                Stored::Pending { group, id, delivery } => Piece::Pending {
-                    group,
-                    consumer: delivery.consumer,
-                    id: id.0,
-                    at_ms: delivery.at_ms,
-                    deliveries: delivery.count,
-                },
-            });
+                other => pieces.extend(Piece::of_group(other)),
+            }
         }
         pieces.extend(is_last.then_some(Piece::Counters(self.counters)));
         // A backup has all groups before the first consumer; Redis's form has each with what belongs to it.

@@ -1,11 +1,11 @@
 //! Converts command replies to Lua values, and a script's result to a reply, by Redis's rules.
 
-use quorate_proto::{Reply, ReplyWriter, Resp, Token};
+use quorate_proto::{Reply, ReplyWriter, Resp, Token, double};
 
 use crate::CutOff;
 use crate::budget::MemoryCharge;
 use crate::raise::{Done, Raise};
-use crate::text::{general, one_line, trimmed, truncated};
+use crate::text::{one_line, trimmed, truncated};
 use crate::vm::{Kind, Stack};
 
 const REPLY_BYTES_MAX: usize = 64 << 20;
@@ -141,7 +141,7 @@ fn write_text(stack: &mut Stack<'_>, table: i32, out: &mut ReplyWriter) -> Done<
     } else if stack.get_field(table, "ok")? == Kind::String {
         out.token(&Token::Status(one_line(stack.top_text()).into()));
     } else if stack.get_field(table, "double")? == Kind::Number {
-        out.number(&general(stack.number(stack.top()).unwrap_or_default(), 17));
+        out.number(&double(stack.number(stack.top()).unwrap_or_default()));
     } else if stack.get_field(table, "big_number")? == Kind::String {
         out.token(&Token::BigNumber(one_line(stack.top_text()).into()));
     } else if stack.get_field(table, "verbatim_string")? == Kind::Table {

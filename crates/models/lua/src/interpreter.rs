@@ -11,7 +11,7 @@ use crate::budget::Budget;
 use crate::raise::{Done, Raise};
 use crate::text::{one_line, trimmed};
 use crate::vm::{Host, Kind, Slot, Stack, Vm};
-use crate::{CutOff, Flags, MemoryPool, Script, convert, functions, library, sandbox, shebang};
+use crate::{Clock, CutOff, Flags, MemoryPool, Script, convert, functions, library, sandbox, shebang};
 
 /// The highest memory limit. Less than Lua's largest table needs, so that no table overflows while Rust fills it.
 const MEMORY_BYTES_MAX: usize = 1 << 30;
@@ -39,6 +39,7 @@ pub struct Interpreter {
     pool: MemoryPool,
     version: RedisVersion,
     must_stop: Rc<dyn Fn() -> bool>,
+    clock: Option<Clock>,
     /// Created on demand, and dropped after a cut-off, so that nothing depends on where a script was aborted.
     state: Option<State>,
 }
@@ -66,6 +67,7 @@ impl Interpreter {
         Self {
             memory_bytes: memory_bytes.min(MEMORY_BYTES_MAX),
             must_stop,
+            clock: None,
             pool: MemoryPool::new(usize::MAX),
             version: RedisVersion::of(CLUSTER_VERSION_MIN),
             state: None,
@@ -77,6 +79,16 @@ impl Interpreter {
     pub fn sharing(self, pool: MemoryPool) -> Self {
         Self {
             pool,
+            state: None,
+            ..self
+        }
+    }
+
+    /// Gives scripts a clock. Without one, `os.clock` returns 0.
+    #[must_use]
+    pub fn with_clock(self, clock: Clock) -> Self {
+        Self {
+            clock: Some(clock),
             state: None,
             ..self
         }
@@ -226,6 +238,9 @@ impl Interpreter {
             Rc::clone(&self.must_stop),
         ));
         vm.enter(&mut |_| None, |stack| {
+            if let Some(clock) = &self.clock {
+                stack.session().clock.get_or_init(|| Rc::clone(clock));
+            }
             sandbox::build(stack)?;
             library::set_version(stack, self.version)?;
             clear_lists(stack)

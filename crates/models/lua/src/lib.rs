@@ -18,6 +18,9 @@ mod shebang;
 mod text;
 mod vm;
 
+use std::rc::Rc;
+use std::time::Duration;
+
 use bytes::Bytes;
 
 pub use crate::interpreter::Interpreter;
@@ -26,6 +29,9 @@ pub use crate::pool::{MemoryPool, Share};
 /// `redis.acl_check_cmd` passes a command to the callback with this word prepended. The reply must be 1 if the script's
 /// user may run the command, and otherwise 0.
 pub const MAY_RUN: &str = "may run";
+
+/// The source of `os.clock`: the time since any fixed moment.
+pub type Clock = Rc<dyn Fn() -> Duration>;
 
 /// SHA-1 as 40 lower-case hex digits.
 #[must_use]

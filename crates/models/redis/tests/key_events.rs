@@ -47,6 +47,18 @@ impl Shard {
             Publication::KeyEvent { database, event, key } => {
                 format!("{database} {} {}", event.escape_ascii(), key.escape_ascii())
             }
+            Publication::FieldEvent {
+                database,
+                event,
+                key,
+                fields,
+            } => {
+                format!(
+                    "{database} {} {} {fields:?}",
+                    event.escape_ascii(),
+                    key.escape_ascii()
+                )
+            }
             Publication::Message { .. } | Publication::Read { .. } | Publication::Overdue(_) => {
                 panic!("{publication:?}")
             }

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use quorate_model_redis::{Generations, Space, Spaces, Stored, Txn, commands, encodings, feature_of_pair};
-use quorate_proto::{Answer, Feature, ForwardBody, Op, Query, Run, Token};
+use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Feature, ForwardBody, Op, Query, Run, Token};
 use quorate_random::Rng;
 
 use crate::model::{MapView, SPACE};
@@ -29,7 +29,9 @@ fn op(database: u8, lines: &str) -> Op {
             .split(';')
             .map(|line| Vec::from_iter(line.split(' ').map(word))),
     );
-    commands.iter_mut().for_each(|args| commands::correct(args));
+    commands
+        .iter_mut()
+        .for_each(|args| commands::correct(args, CLUSTER_VERSION_MAX));
     let run = Run {
         keys: Vec::new(),
         commands,

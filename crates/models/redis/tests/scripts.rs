@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_model_redis::scripts::{self, Runner, ScriptCall, ScriptMode, Setting, Shard};
 use quorate_model_redis::{KeyEvents, Space, Txn, commands};
-use quorate_proto::{Library, Reply, Run, Token};
+use quorate_proto::{CLUSTER_VERSION_MAX, Library, Reply, Run, Token};
 use quorate_storage::engine::{ModelDisk, ModelEngine};
 
 use crate::redis::line;
@@ -23,7 +23,7 @@ impl Runner for Caller {
         shard: &mut Shard<'_, '_>,
     ) -> Result<Reply, Vec<u8>> {
         let mut args = call.args.to_vec();
-        commands::correct(&mut args);
+        commands::correct(&mut args, CLUSTER_VERSION_MAX);
         Ok(shard.call(args).unwrap())
     }
 

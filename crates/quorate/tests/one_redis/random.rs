@@ -54,7 +54,7 @@ impl Pair {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn keys_without_tags_get_the_replies_of_redis() {
     let (cluster, redis) = (Cluster::alone_with(super::PATIENT), RedisServer::start());
     super::open(&cluster, 0);
@@ -75,10 +75,7 @@ fn keys_without_tags_get_the_replies_of_redis() {
 #[test]
 #[ignore = "needs Redis 8"]
 fn large_values_get_the_replies_of_redis_8() {
-    let (cluster, redis) = (
-        Cluster::alone_with(super::PATIENT),
-        RedisServer::named_by("QUORATE_REDIS_8"),
-    );
+    let (cluster, redis) = (Cluster::alone_with(super::PATIENT), RedisServer::start());
     super::open(&cluster, 0);
     let seeds = setting("QUORATE_PARITY_COMMANDS", 3_000).div_ceil(large::Large::COMMANDS);
     for seed in (setting("QUORATE_PARITY_SEED", 1)..).take(seeds as usize) {

@@ -152,6 +152,14 @@ impl Record {
         let records = Self::decode_all(source.clone()).map_while(Result::ok);
         let features = records.map(|record| match record.content {
             Content::TimedHash(_) => Feature::FieldDeadlines,
+            // The kinds of pieces that hold what Redis 8 has added to streams are capital letters.
+            Content::Stream(pieces)
+                if pieces
+                    .iter()
+                    .any(|piece| piece.first().is_some_and(u8::is_ascii_uppercase)) =>
+            {
+                Feature::Redis8Behavior
+            }
             Content::Stream(_) => Feature::Queues,
             _ => Feature::Backups,
         });

@@ -126,9 +126,15 @@ impl Command {
             0 => None,
             _ => Some(SessionWrite::take(&mut reader, "session")?),
         };
-        let op: Op = only(reader, "command")?;
-        if version_of(&op) != Some(version).filter(|version| *version > WITH_WALL_CLOCK) {
-            return Err(Reader::new(source).unknown_tag("command version", version));
+        let mut op: Op = only(reader, "command")?;
+        let needed = version_of(&op);
+        if needed != Some(version).filter(|version| *version > WITH_WALL_CLOCK) {
+            match &mut op {
+                // An older release logs the page of a newer backup, and its replicas refuse that as malformed. With the
+                // page cut off, this replica does the same.
+                Op::Load { records, .. } if needed == Some(WITH_TIKV_TRANSACTIONS) => records.truncate(1),
+                _ => return Err(Reader::new(source).unknown_tag("command version", version)),
+            }
         }
         Ok(Command {
             stamp_ms,

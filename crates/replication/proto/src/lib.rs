@@ -77,7 +77,7 @@ pub use heartbeat::{
     HEARTBEAT_SHARDS_MAX, Heartbeat, HeartbeatAnswer, ORDERS_MAX, Order, ShardHeartbeat, ShardRow,
     StopReport, StoreCounts, StoreHeartbeat, StoreRow, StoreState,
 };
-pub use key_events::KeyEvents;
+pub use key_events::{KeyEvents, Notification};
 pub use library::{Library, LibraryFunction};
 pub use locks::{
     BatchId, FetchedRange, Finish, LockSlots, LockToken, LockedSlots, OptimisticAnswer, OptimisticRead,

@@ -48,6 +48,18 @@ wire! {
         /// The store is too slow to send receipts. From this entry on, the shard's leader may answer writes without
         /// waiting for them (E10).
         Overdue(StoreId) = 180,
+        /// A keyspace notification that names fields of a hash. Only from
+        /// [`Feature::Redis8Behavior`](crate::Feature::Redis8Behavior) on can clients ask for these.
+        FieldEvent {
+            /// The key's database.
+            database: u8,
+            /// Redis's name of the event.
+            event: Bytes,
+            /// The key.
+            key: Bytes,
+            /// The fields that the event concerns.
+            fields: Vec<Bytes>,
+        } = 3,
     }
 
     /// A worker that leads shards asks all workers of a store to confirm that they have received its messages (E9).
@@ -190,6 +202,12 @@ impl Publication {
             + match self {
                 Self::Message { channel, payload, .. } => channel.len() + payload.len(),
                 Self::KeyEvent { event, key, .. } => event.len() + key.len(),
+                Self::FieldEvent {
+                    event, key, fields, ..
+                } => {
+                    let names = fields.iter().map(|field| size_of_val(field) + field.len());
+                    event.len() + key.len() + names.sum::<usize>()
+                }
                 Self::Read { key, .. } => key.len(),
                 Self::Overdue(_) => 0,
             }

@@ -259,34 +259,29 @@ fn string(out: &mut impl BufMut, kind: u8, bytes: &[u8]) {
     out.put_slice(b"\r\n");
 }
 
-/// Significant digits of a floating-point number in a reply.
-const DIGITS: usize = 17;
-
-/// A number as C's `%.17g` prints it, which is what Redis 7.0 sends.
+/// A number with the fewest digits that parse back to it, laid out as Redis 7.2 and later do.
 #[must_use]
 pub fn double(number: f64) -> String {
-    if number.is_infinite() {
-        return if number > 0.0 { "inf" } else { "-inf" }.to_owned();
+    /// Redis writes whole numbers up to this size without an exponent.
+    const WHOLE_MAX: f64 = (1u64 << 62) as f64;
+    if number.is_nan() {
+        return "nan".to_owned();
     }
-    if number == 0.0 {
-        return if number.is_sign_negative() { "-0" } else { "0" }.to_owned();
+    if number == 0.0 || number.is_infinite() {
+        return number.to_string();
     }
-    let scientific = format!("{number:.*e}", DIGITS - 1);
+    if number.fract() == 0.0 && number.abs() <= WHOLE_MAX {
+        return (number as i64).to_string();
+    }
+    let scientific = format!("{number:e}");
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
     let exponent: i32 = exponent.parse().unwrap_or_default();
-    if exponent < -4 || exponent >= DIGITS as i32 {
-        let sign = if exponent < 0 { '-' } else { '+' };
-        return format!("{}e{sign}{:02}", without_zeros(mantissa), exponent.abs());
-    }
-    let decimals = (DIGITS as i32 - 1 - exponent) as usize;
-    without_zeros(&format!("{number:.decimals$}")).to_owned()
-}
-
-fn without_zeros(text: &str) -> &str {
-    if text.contains('.') {
-        text.trim_end_matches('0').trim_end_matches('.')
+    // Negative if the number ends with zeros before the point.
+    let decimals = mantissa.bytes().filter(u8::is_ascii_digit).count() as i32 - 1 - exponent;
+    if (-7..7).contains(&decimals) || exponent.abs() < 4 {
+        number.to_string()
     } else {
-        text
+        format!("{mantissa}e{exponent:+}")
     }
 }
 
@@ -435,16 +430,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_printed_as_by_c() {
+    fn numbers_are_printed_as_by_redis() {
         let table = [
             (3.0, "3"),
-            (3.1, "3.1000000000000001"),
+            (19.99, "19.99"),
+            (0.1 + 0.2, "0.30000000000000004"),
             (-0.5, "-0.5"),
-            (1e16, "10000000000000000"),
-            (1e17, "1e+17"),
-            (1.5e300, "1.5000000000000001e+300"),
-            (0.0001, "0.0001"),
-            (0.00001, "1.0000000000000001e-05"),
+            (1e18, "1000000000000000000"),
+            (1e19, "1e+19"),
+            (1.234_567_890_123e19, "12345678901230000000"),
+            (1.5e300, "1.5e+300"),
+            (0.000_001, "0.000001"),
+            (0.000_000_1, "1e-7"),
+            (0.001_234_567_8, "0.0012345678"),
+            (12_345.123_456_7, "1.23451234567e+4"),
             (f64::INFINITY, "inf"),
             (-0.0, "-0"),
             (9_007_199_254_740_993.0, "9007199254740992"),

@@ -151,18 +151,17 @@ impl Reactor {
                     }
                     // The store has dealt with these.
                     Publication::Read { .. } | Publication::Overdue(_) => {}
-                    Publication::KeyEvent { database, event, key } => {
-                        let by_key = events.by_key().then_some(("keyspace", &key, &event));
-                        let by_event = events.by_event().then_some(("keyevent", &event, &key));
-                        for (prefix, name, payload) in by_key.into_iter().chain(by_event) {
+                    Publication::KeyEvent { .. } | Publication::FieldEvent { .. } => {
+                        for notification in publication.notifications(events) {
+                            let payload = notification.payload();
                             for numbering in [Numbering::CLUSTER, Numbering::SINGLE] {
-                                let prefix = format!("__{prefix}@{}__:", numbering.shown(database));
-                                let name = [prefix.as_bytes(), name].concat().into();
                                 let channel = Topic {
                                     kind: TopicKind::Channel,
-                                    name,
+                                    name: notification
+                                        .channel(numbering.shown(notification.database))
+                                        .into(),
                                 };
-                                self.deliver_on(channel, payload, until_ms, Recipients::Counting(numbering));
+                                self.deliver_on(channel, &payload, until_ms, Recipients::Counting(numbering));
                             }
                         }
                     }

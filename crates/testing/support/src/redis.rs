@@ -13,25 +13,22 @@ pub struct RedisServer {
 }
 
 impl RedisServer {
-    /// Starts the `redis-server` on the `PATH`.
+    /// Starts the reference of all comparisons: the Redis 8 whose path is in `QUORATE_REDIS_8`.
     ///
     /// # Panics
     /// If the program is missing.
     #[must_use]
     pub fn start() -> Self {
-        Self::of("redis-server")
+        Self::named_by("QUORATE_REDIS_8")
     }
 
-    /// Starts the server whose path is in an environment variable: `QUORATE_REDIS_8` or `QUORATE_VALKEY`.
+    /// Starts the server whose path is in an environment variable, such as `QUORATE_VALKEY`.
     ///
     /// # Panics
     /// If the program is missing.
     #[must_use]
     pub fn named_by(variable: &str) -> Self {
-        Self::of(&std::env::var(variable).unwrap_or_else(|error| panic!("{variable}: {error}")))
-    }
-
-    fn of(program: &str) -> Self {
+        let program = std::env::var(variable).unwrap_or_else(|error| panic!("{variable}: {error}"));
         static STARTED: AtomicU32 = AtomicU32::new(0);
         let number = STARTED.fetch_add(1, Ordering::Relaxed);
         let directory = std::env::temp_dir().join(format!("quorate-redis-{}-{number}", std::process::id()));

@@ -15,7 +15,7 @@ use quorate_testing::setting;
 use crate::client_support::redis::{Pair, Redis};
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn types_and_transactions_answer_alike() {
     let redis = Redis::start();
     let mut generator = Generator::new(setting("QUORATE_PARITY_SEED", 1));
@@ -26,7 +26,7 @@ fn types_and_transactions_answer_alike() {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn the_generator_has_every_command_of_these_families() {
     let redis = Redis::start();
     let page = include_str!("../../../../../docs/commands.md");

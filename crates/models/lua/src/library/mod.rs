@@ -9,29 +9,32 @@ mod bit;
 mod json;
 mod math;
 mod msgpack;
+mod os;
 mod pattern;
 mod redis;
 mod string;
 mod structs;
 mod table;
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 
 use quorate_proto::Resp;
 
 pub(crate) use self::base::{open as open_base, push_as_text};
 pub(crate) use self::redis::set_version;
+use crate::Clock;
 use crate::raise::Done;
 use crate::vm::Stack;
 
 /// Adds a library's functions to the table at a stack index.
 type Open = fn(&mut Stack<'_>, i32) -> Done;
 
-pub(crate) const LIBRARIES: [(&str, Open); 9] = [
+pub(crate) const LIBRARIES: [(&str, Open); 10] = [
     ("coroutine", |_, _| Ok(())),
     ("table", table::open),
     ("string", string::open),
     ("math", math::open),
+    ("os", os::open),
     ("redis", redis::open),
     ("cjson", json::open),
     ("cmsgpack", msgpack::open),
@@ -49,6 +52,8 @@ pub(crate) struct Session {
     /// How many objects `tostring` has numbered.
     named: Cell<u32>,
     json: Cell<json::Settings>,
+    /// Set when the state is created, and never reset.
+    pub(crate) clock: OnceCell<Clock>,
 }
 
 impl Default for Session {
@@ -59,6 +64,7 @@ impl Default for Session {
             has_own_seed: Cell::default(),
             named: Cell::default(),
             json: Cell::default(),
+            clock: OnceCell::new(),
         }
     }
 }

@@ -1,12 +1,12 @@
 //! The `redis` library: `redis.call`, and the script's other access to the server.
 
 use bytes::Bytes;
-use quorate_proto::{RedisVersion, Resp, Token};
+use quorate_proto::{RedisVersion, Resp, Token, double};
 
 use crate::budget::MemoryCharge;
 use crate::convert::{push_reply, push_tagged};
 use crate::raise::{Done, Raise, Returned};
-use crate::text::{general, trimmed, truncated, until_nul};
+use crate::text::{trimmed, truncated, until_nul};
 use crate::vm::{Kind, Slot, Stack};
 use crate::{CutOff, MAY_RUN, functions, sandbox};
 
@@ -104,7 +104,8 @@ fn command(stack: &mut Stack<'_>, first: Option<&'static str>) -> Done<bool> {
     words.extend(first.map(Bytes::from));
     for at in 1..=count {
         words.push(if stack.kind(at) == Kind::Number {
-            general(stack.number(at).unwrap_or_default(), 17).into()
+            // Adding zero turns -0 into 0, which an argument that must be an integer needs.
+            double(stack.number(at).unwrap_or_default() + 0.0).into()
         } else if let Some(word) = stack.text(at) {
             held.add(word.len())?;
             budget.spend_bytes(word.len())?;
@@ -170,7 +171,7 @@ fn log(stack: &mut Stack<'_>) -> Returned {
         _ if stack.top() < 2 => fail(stack, "redis.log() requires two arguments or more."),
         None => fail(stack, "First argument must be a number (log level)."),
         Some(0..=3) => Ok(0),
-        Some(_) => fail(stack, "Invalid debug level."),
+        Some(_) => fail(stack, "Invalid log level."),
     }
 }
 
@@ -188,7 +189,7 @@ fn setresp(stack: &mut Stack<'_>) -> Returned {
 /// `redis.set_repl` checks its argument but has no effect, since every write is replicated.
 fn set_repl(stack: &mut Stack<'_>) -> Returned {
     match stack.number(1).map_or(0, truncated) {
-        _ if stack.top() != 1 => fail(stack, "redis.set_repl() requires two arguments."),
+        _ if stack.top() != 1 => fail(stack, "redis.set_repl() requires one argument."),
         0..=3 => Ok(0),
         _ => fail(
             stack,

@@ -67,7 +67,7 @@ fn value(rng: &mut Rng, depth: u64) -> String {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn patterns_match_as_in_redis() {
     compare(|rng| {
         let source = one(
@@ -88,7 +88,7 @@ fn patterns_match_as_in_redis() {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn values_are_encoded_as_by_redis() {
     compare(|rng| {
         let usage = one(
@@ -101,7 +101,7 @@ fn values_are_encoded_as_by_redis() {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn broken_json_is_read_as_by_redis() {
     compare(|rng| {
         let pieces = "[|]|{|}|,|:| |\"|\"a\"|{\"k\":|[1,|1|0|-|+|.|e|x|true|null|inf|nan|\\|\\n|\\u00e9|\\ud83d|\\ude00|\0";
@@ -123,7 +123,7 @@ fn broken_json_is_read_as_by_redis() {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn any_bytes_are_unpacked_as_by_redis() {
     compare(|rng| {
         // Tables as keys would come in the order of their addresses, so a map has one key at most.
@@ -139,7 +139,7 @@ fn any_bytes_are_unpacked_as_by_redis() {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn structs_are_laid_out_as_by_redis() {
     compare(|rng| {
         let format = some(rng, "b|B|h|H|l|L|T|i|I|i3|I5|I12|x|f|d|s|c|c2|c0|<|>|!|!2| ", 5);
@@ -154,7 +154,7 @@ fn structs_are_laid_out_as_by_redis() {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn numbers_are_treated_as_by_redis() {
     compare(|rng| {
         let function = one(
@@ -168,7 +168,7 @@ fn numbers_are_treated_as_by_redis() {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn equal_elements_are_sorted_as_by_redis() {
     compare(|rng| {
         let list: String = (0..rng.below(40))

@@ -3,7 +3,7 @@
 use crate::peer::Pair;
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn the_listed_scripts_are_answered_as_by_redis() {
     let mut pair = Pair::start();
     // One script a line, with `¶` for a break within it.

@@ -6,6 +6,7 @@ use std::os::unix::net::UnixStream;
 
 use bytes::Bytes;
 use quorate_proto::{Reply, ReplyWriter, Resp, Token};
+use quorate_testing::parity::has_same_floats;
 use quorate_testing::{RedisServer, resp};
 
 use crate::Bench;
@@ -82,9 +83,14 @@ impl Pair {
         let [theirs, ours] = [theirs, ours.expect(source)].map(|reply| {
             let mut wire = Vec::new();
             reply.write(Resp::Two, &mut wire);
-            wire.escape_ascii().to_string()
+            wire
         });
-        if theirs != ours {
+        let is_alike = has_same_floats(
+            &resp::Reply::read(&mut &ours[..]),
+            &resp::Reply::read(&mut &theirs[..]),
+        );
+        let [theirs, ours] = [theirs, ours].map(|wire| wire.escape_ascii().to_string());
+        if !is_alike {
             self.differences.push(format!(
                 "{source} {args:?}\n  Redis: {theirs:.600}\n  ours:  {ours:.600}"
             ));

@@ -1,5 +1,8 @@
 //! Tests that a script cannot escape the sandbox or affect later scripts, and is deterministic for a given seed.
 
+use std::rc::Rc;
+use std::time::Duration;
+
 use quorate_lua::{Flags, digest};
 
 use crate::Bench;
@@ -7,8 +10,7 @@ use crate::Bench;
 #[test]
 fn there_is_no_way_out() {
     let mut bench = Bench::roomy();
-    for name in "os io debug package require module dofile loadfile print getfenv setfenv newproxy".split(' ')
-    {
+    for name in "io debug package require module dofile loadfile print getfenv setfenv newproxy".split(' ') {
         assert_eq!(
             bench.run(&format!("return type(rawget(_G,'{name}'))")).unwrap(),
             "$3 nil",
@@ -42,8 +44,8 @@ fn no_table_that_a_script_can_reach_keeps_anything() {
         pcall(setmetatable,t,{left=1})";
     assert!(run(&mut bench, write).unwrap().starts_with(':'));
     let read = "assert(not rawget(t,'left') and unpack(t)~='left' and not (getmetatable(t) or {}).left)";
-    // The globals, nine libraries, KEYS, ARGV and the metatable of strings.
-    assert_eq!(run(&mut bench, read).unwrap(), ":13");
+    // The globals, ten libraries, KEYS, ARGV and the metatable of strings.
+    assert_eq!(run(&mut bench, read).unwrap(), ":14");
 }
 
 #[test]
@@ -140,4 +142,22 @@ fn what_a_library_sets_while_it_loads_holds_or_is_refused() {
         let reply = interpreter.run_function(&script, b"f", |_| Ok(()), &mut |_| None);
         assert_eq!(reply, Ok(quorate_proto::Reply::of(|reply| reply.bulk(b"0.333"))));
     }
+}
+
+/// Redis 8.8 sends the line break, which breaks the protocol.
+#[test]
+fn an_error_is_one_line() {
+    for source in ["error('a\\nb')", "error({err='a\\nb'})"] {
+        assert!(Bench::roomy().run(source).unwrap().contains("a b script: "));
+    }
+}
+
+#[test]
+fn the_clock_is_the_one_that_the_interpreter_was_given() {
+    let mut bench = Bench::roomy();
+    assert_eq!(bench.run("return os.clock()").unwrap(), ":0");
+    bench.interpreter = bench
+        .interpreter
+        .with_clock(Rc::new(|| Duration::from_millis(1500)));
+    assert_eq!(bench.run("return os.clock() * 2").unwrap(), ":3");
 }

@@ -16,6 +16,8 @@ pub(crate) const FIELDS_SWEPT: usize = 1024;
 /// The most expired fields that a command removes on the side. It is small because one event loop iteration
 /// may apply thousands of commands.
 const FIELDS_IN_PASSING: usize = 16;
+/// The most memory for the names in one notification of expired fields. Any number of fields can expire at once.
+const NAMED_BYTES_MAX: usize = 1 << 20;
 
 impl Keys<'_, '_> {
     /// Expires the due fields of a hash that a write has found, and returns what is left of the hash.
@@ -40,7 +42,7 @@ impl Keys<'_, '_> {
         until_ms: u64,
         budget: &mut usize,
     ) -> Result<(), EngineError> {
-        self.notify_fields(key, stored, until_ms);
+        self.notify_due_fields(key, stored, until_ms)?;
         if stored.has_no_field_left(until_ms) {
             self.erase(key, self.at(key), stored);
         } else {
@@ -53,13 +55,23 @@ impl Keys<'_, '_> {
     }
 
     /// Publishes the keyspace notifications for the fields that expire by `until_ms`.
-    pub(crate) fn notify_fields(&mut self, key: &[u8], stored: &Stored, until_ms: u64) {
+    pub(crate) fn notify_due_fields(
+        &mut self,
+        key: &[u8],
+        stored: &Stored,
+        until_ms: u64,
+    ) -> Result<(), EngineError> {
         if stored.has_fields_due(until_ms) {
-            self.notify(Class::Hash, "hexpired", key);
+            let mut fields = Vec::new();
+            if self.notifies_fields() {
+                fields = Hash::decode(&stored.payload, slot_of(key))?.due(self, until_ms, NAMED_BYTES_MAX)?;
+            }
+            self.notify_fields("hexpired", key, &fields);
         }
         if stored.has_no_field_left(until_ms) {
             self.notify(Class::Generic, "del", key);
         }
+        Ok(())
     }
 
     /// Reads a hash for a command that looks only at `fields`. The read is not stopped because other fields
@@ -106,8 +118,13 @@ impl Keys<'_, '_> {
         self.open(key)
     }
 
-    /// Writes a hash back, and publishes the command's keyspace notifications.
-    pub(crate) fn close_hash(&mut self, key: &[u8], mut hash: Opened<Hash>, events: &[&'static str]) -> Done {
+    /// Writes a hash back, and publishes the command's events, each with the fields that it concerns.
+    pub(crate) fn close_hash(
+        &mut self,
+        key: &[u8],
+        mut hash: Opened<Hash>,
+        events: &[(&'static str, &[&Bytes])],
+    ) -> Done {
         hash.value.settle(self)?;
         let is_empty = hash.value.is_empty();
         if is_empty && !hash.was_there() {
@@ -116,8 +133,8 @@ impl Keys<'_, '_> {
             self.notify_new(key);
         }
         self.close(key, hash);
-        for event in events {
-            self.notify(Class::Hash, event, key);
+        for (event, fields) in events {
+            self.notify_fields(event, key, fields.iter().copied());
         }
         if is_empty {
             self.notify(Class::Generic, "del", key);

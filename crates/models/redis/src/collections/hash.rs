@@ -259,6 +259,25 @@ impl Hash {
         self.is_unsettled |= deadline_ms <= self.times.next_ms || deadline_ms == self.times.last_ms;
     }
 
+    /// The fields that [`Self::expire`] would expire, as many of them as take about `bytes` of memory.
+    pub(crate) fn due(
+        &self,
+        keys: &Keys<'_, '_>,
+        until_ms: u64,
+        mut bytes: usize,
+    ) -> Result<Vec<Bytes>, EngineError> {
+        let (from, to, mut fields) = (self.times.next_ms as f64, until_ms as f64, Vec::new());
+        for found in self.deadlines.by_score(keys, Order::Ascending, from, to)? {
+            let (field, _) = found?;
+            bytes = bytes.saturating_sub(size_of_val(&field) + field.len());
+            fields.push(field);
+            if bytes == 0 {
+                break;
+            }
+        }
+        Ok(fields)
+    }
+
     /// Expires the fields whose deadline is `until_ms` or earlier, and removes as much of the backlog as
     /// `budget` allows.
     pub(crate) fn expire(

@@ -6,7 +6,7 @@ pub(super) mod scan;
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
-use super::{Args, Done, Failure, Function, Stop, commands, limits};
+use super::{Args, Done, Failure, Function, Stop, Words, commands, limits};
 use crate::keys::strings::value;
 use crate::keys::{Class, Edit, Keys};
 use crate::layout::{Stored, VALUE_BYTES_MAX};
@@ -22,8 +22,9 @@ commands! {
     }
 
     /// Perform bitwise operations between strings
-    "bitop" "operation destkey:key key#1..." => combine {
+    "bitop" "operation(AND | OR | XOR | NOT | DIFF@8.2.0 | DIFF1@8.2.0 | ANDOR@8.2.0 | ONE@8.2.0) destkey:key key#1..." => combine {
         arity: -4, flags: "write denyoom", keys: &[key(2, "OW update"), keys_from(3, "RO access")], order: Plain,
+        later_options: &[(Redis8Behavior, |args| Operation::parse(args).is_some_and(Operation::is_later))],
         feature: Databases, since: "2.6.0", complexity: "O(N)",
     }
 
@@ -112,18 +113,35 @@ enum Operation {
     Or,
     Xor,
     Not,
+    /// The bits of the first source that no other has.
+    Diff,
+    /// The bits of the other sources that the first lacks.
+    Diff1,
+    /// The bits of the first source that another has too.
+    AndOr,
+    /// The bits that exactly one source has.
+    One,
 }
 
 impl Operation {
-    fn parse(args: Args<'_>) -> Result<Self, Failure> {
+    fn parse(args: &dyn Words) -> Option<Self> {
         let words = [
             ("and", Self::And),
             ("or", Self::Or),
             ("xor", Self::Xor),
             ("not", Self::Not),
+            ("diff", Self::Diff),
+            ("diff1", Self::Diff1),
+            ("andor", Self::AndOr),
+            ("one", Self::One),
         ];
         let found = words.into_iter().find(|(word, _)| args.is(1, word));
-        found.map(|(_, operation)| operation).ok_or(Failure::SYNTAX)
+        found.map(|(_, operation)| operation)
+    }
+
+    /// Whether Redis 7.0 lacks it.
+    fn is_later(self) -> bool {
+        matches!(self, Self::Diff | Self::Diff1 | Self::AndOr | Self::One)
     }
 
     /// Combines strings. Shorter ones are padded with zeros.
@@ -134,27 +152,58 @@ impl Operation {
         let length = sources.iter().map(Bytes::len).max().unwrap_or(0);
         let mut result = first.to_vec();
         result.resize(length, 0);
-        if self == Self::Not {
-            result.iter_mut().for_each(|byte| *byte = !*byte);
-        }
-        if self == Self::And {
-            result[sources.iter().map(Bytes::len).min().unwrap_or(0)..].fill(0);
-        }
-        for other in others {
-            let pairs = result.iter_mut().zip(other);
-            match self {
-                Self::And => pairs.for_each(|(byte, other)| *byte &= other),
-                Self::Or => pairs.for_each(|(byte, other)| *byte |= other),
-                Self::Xor | Self::Not => pairs.for_each(|(byte, other)| *byte ^= other),
+        let union_of_others = || {
+            let mut union = vec![0; length];
+            merge(&mut union, others, |byte, other| byte | other);
+            [union]
+        };
+        match self {
+            Self::And => {
+                result[sources.iter().map(Bytes::len).min().unwrap_or(0)..].fill(0);
+                merge(&mut result, others, |byte, other| byte & other);
+            }
+            Self::Or => merge(&mut result, others, |byte, other| byte | other),
+            Self::Xor => merge(&mut result, others, |byte, other| byte ^ other),
+            Self::Not => result.iter_mut().for_each(|byte| *byte = !*byte),
+            Self::Diff => merge(&mut result, others, |byte, other| byte & !other),
+            Self::Diff1 => merge(&mut result, &union_of_others(), |byte, any| !byte & any),
+            Self::AndOr => merge(&mut result, &union_of_others(), |byte, any| byte & any),
+            Self::One => {
+                let mut seen = result.clone();
+                for other in others {
+                    for ((once, seen), other) in result.iter_mut().zip(&mut seen).zip(other) {
+                        (*once, *seen) = (*once & !other | other & !*seen, *seen | other);
+                    }
+                }
             }
         }
         result
     }
 }
 
+/// Combines each byte of `result` with the one at its position in each of the sources that are long enough.
+fn merge(result: &mut [u8], sources: &[impl AsRef<[u8]>], combine: impl Fn(u8, u8) -> u8) {
+    for source in sources {
+        for (byte, other) in result.iter_mut().zip(source.as_ref()) {
+            *byte = combine(*byte, *other);
+        }
+    }
+}
+
 /// BITOP: replaces the target by a combination of strings. An empty result deletes it.
 fn combine(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    let operation = Operation::parse(*args)?;
+    let operation =
+        Operation::parse(args).filter(|operation| keys.follows_redis_8() || !operation.is_later());
+    let operation = operation.ok_or(Failure::SYNTAX)?;
+    if matches!(operation, Operation::Diff | Operation::Diff1 | Operation::AndOr) && args.len() < 5 {
+        let name = args.get(1)?.to_ascii_uppercase();
+        let text = [
+            b"ERR BITOP ",
+            &name[..],
+            b" must be called with at least two source keys.",
+        ];
+        return Err(Failure::from(text.concat()).into());
+    }
     if operation == Operation::Not && args.len() != 4 {
         return Err(Failure::new("ERR BITOP NOT must be called with a single source key.").into());
     }

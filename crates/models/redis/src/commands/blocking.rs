@@ -57,7 +57,7 @@ commands! {
     /// Remove and return the member with the lowest score from one or more sorted sets, or block until one is available
     "bzpopmin" "key... timeout:float" => pop_member {
         arity: -3, flags: "write noscript blocking fast", group: "sorted-set", acl: "sortedset",
-        keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always, has_correction: true, order: Plain,
+        keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always, corrections: &[Corrections], order: Plain,
         feature: Queues, since: "5.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",
     }
@@ -66,7 +66,7 @@ commands! {
     /// available
     "bzpopmax" "key... timeout:float" => pop_member {
         arity: -3, flags: "write noscript blocking fast", group: "sorted-set", acl: "sortedset",
-        keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always, has_correction: true, order: Plain,
+        keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always, corrections: &[Corrections], order: Plain,
         feature: Queues, since: "5.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",
     }
@@ -74,7 +74,7 @@ commands! {
     /// Remove and return members with scores in a sorted set or block until one is available
     "bzmpop" "timeout:float numkeys:int key... where(MIN | MAX) [COUNT count:int]" => pop_members {
         arity: -5, flags: "write blocking movablekeys", group: "sorted-set", acl: "sortedset",
-        keys: &[counted(2, "RW access delete")], frees: Always, has_correction: true, order: Plain,
+        keys: &[counted(2, "RW access delete")], frees: Always, corrections: &[Corrections], order: Plain,
         feature: Queues, since: "7.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",
     }

@@ -1,26 +1,47 @@
 //! Versioning for commands whose behavior had to change.
 //!
-//! Logs contain the first version of such a command, which must keep doing what it did: in a replay, and next
-//! to replicas of an older release. That includes its reply, which sessions store. So a node requests the
-//! *corrected* version by a mark after the command's name, which clients cannot send.
+//! Logs contain the earlier revisions of such a command, which must keep doing what they did: in a replay, and
+//! next to replicas of an older release. That includes their replies, which sessions store. So a node requests
+//! a later [`Revision`] by a mark after the command's name, which clients cannot send.
 //!
-//! In their first versions, OBJECT reports an idle time that is not measured, XINFO and XREADGROUP count
-//! trimmed entries in the lag, and sorted set commands order long members with a common prefix by hash. The
-//! first version of any command also refuses options that were added later.
+//! | revision | what its commands do differently from the one before |
+//! | --- | --- |
+//! | `Corrected` | OBJECT reports no idle time, XINFO and XREADGROUP leave trimmed entries out of the lag, and sorted set commands order long members with a common prefix by their bytes. |
+//! | `Redis8` | They follow Redis 8 where that differs from Redis 7.0: in the times of consumers, the digits of scores and coordinates, the order of small collections, encodings and errors. |
+//!
+//! Each revision also refuses the options that were added after it.
 
 use bytes::Bytes;
+use quorate_proto::Feature;
 
-pub(super) const MARK: &[u8] = b" 2";
+pub(super) use crate::keys::Revision;
+
+/// The revisions that have a mark, each with the feature that a cluster needs to run it.
+pub(super) const MARKS: [(Revision, &[u8], Feature); 2] = [
+    (Revision::Corrected, b" 2", Feature::Corrections),
+    (Revision::Redis8, b" 3", Feature::Redis8Behavior),
+];
+
+/// Splits a name into the one that the client has sent, and the revision that its mark requests.
+#[inline]
+pub(super) fn split(name: &[u8]) -> (&[u8], Revision) {
+    let mut marks = MARKS.iter();
+    let marked = marks.find_map(|(revision, mark, _)| Some((name.strip_suffix(*mark)?, *revision)));
+    marked.unwrap_or((name, Revision::First))
+}
 
 /// The name as the client has sent it.
 #[must_use]
 pub fn unmarked(name: &[u8]) -> &[u8] {
-    name.strip_suffix(MARK).unwrap_or(name)
+    split(name).0
 }
 
-/// Undoes [`correct`](super::correct).
-pub(crate) fn unmark(args: &mut [Bytes]) {
-    if let [name, ..] = args {
-        name.truncate(unmarked(name).len());
-    }
+/// Undoes [`correct`](super::correct), and returns the revision that was requested.
+pub(crate) fn unmark(args: &mut [Bytes]) -> Revision {
+    let [name, ..] = args else {
+        return Revision::First;
+    };
+    let (sent, revision) = split(name);
+    name.truncate(sent.len());
+    revision
 }

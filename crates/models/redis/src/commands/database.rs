@@ -64,10 +64,11 @@ const NOT_ALL: Failure = Failure::new(
      heard of that shard",
 );
 const OUT_OF_RANGE: Failure = Failure::new("ERR DB index is out of range");
-const SHARDED: Failure = Failure::new(
-    "ERR one of the databases is spread over the cluster: it cannot be flushed in a transaction, nor swapped, nor can a \
-     key go from it to another database or back",
-);
+/// The error of a command that cannot use the sharded database. Sessions store it, so it cannot change, and the client's
+/// node rewords it.
+pub const STORED_SPREAD: &str = "ERR one of the databases is spread over the cluster: it cannot be flushed in a \
+                                 transaction, nor swapped, nor can a key go from it to another database or back";
+const SHARDED: Failure = Failure::new(STORED_SPREAD);
 
 /// Parses a database number; `None` if it is out of range. `otherwise` is the error for something that is not
 /// a number.

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use quorate_proto::{Answer, Feature, ReplyWriter, Run};
 
-use super::corrected::MARK;
+use super::corrected::{MARKS, Revision};
 use super::spec::Reach;
 use super::{Args, Done, Failure, Stop, find, limits, table, unmark, unmarked};
 use crate::keys::Keys;
@@ -73,10 +73,11 @@ pub fn run(keys: &mut Keys<'_, '_>, args: &[Bytes], reply: &mut ReplyWriter) -> 
         keys.txn.charge(args.len() as u64 / 4)?;
     }
     let mut args = Cow::Borrowed(args);
-    keys.is_corrected = args[0].len() > spec.name.len();
-    if keys.is_corrected {
-        unmark(args.to_mut());
-    }
+    keys.revision = if args[0].len() > spec.name.len() {
+        unmark(args.to_mut())
+    } else {
+        Revision::First
+    };
     // A relative deadline is computed before its key is looked up, so the key's clock must be selected first.
     if keys.clock.is_some()
         && let (at @ 1.., ..) = spec.key_range()
@@ -143,16 +144,18 @@ pub fn frees_space(commands: &[Vec<Bytes>], wall_ms: u64) -> bool {
     })
 }
 
-/// Marks a command to run in its corrected version, if it has one. The log entry then needs
-/// [`Corrections`](quorate_proto::Feature::Corrections).
-pub fn correct(args: &mut [Bytes]) {
-    if let Some(spec) = args.first().and_then(|name| find(name))
-        && (spec.has_correction
-            || spec
-                .later_options
-                .is_some_and(|(_, has_one)| has_one(&Args(args))))
-    {
-        args[0] = [&args[0][..], MARK].concat().into();
+/// Marks a command to run in the latest revision that it has in this version of the cluster. Most commands have
+/// only one, and stay as they are.
+pub fn correct(args: &mut [Bytes], cluster_version: u16) {
+    let Some(spec) = args.first().and_then(|name| find(name)) else {
+        return;
+    };
+    let options = spec.later_options.iter();
+    let used = options.filter_map(|(feature, has_one)| has_one(&Args(args)).then_some(feature));
+    let versions = spec.corrections.iter().chain(used).map(|feature| feature.since());
+    let newest = versions.filter(|version| *version <= cluster_version).max();
+    if let Some((_, mark, _)) = MARKS.iter().find(|(.., feature)| Some(feature.since()) == newest) {
+        args[0] = [&args[0][..], mark].concat().into();
     }
 }
 

@@ -121,7 +121,7 @@ commands! {
 
     /// Incrementally iterate hash fields and associated values
     "hscan" "key cursor:int [MATCH pattern] [COUNT count:int] [NOVALUES@7.4.0]" => scan_fields {
-        later_options: Some((NewerCommands, |args| (3..args.count()).step_by(2).any(|at| args.is(at, "novalues")))),
+        later_options: &[(NewerCommands, |args| (3..args.count()).step_by(2).any(|at| args.is(at, "novalues")))],
         arity: -3, flags: "readonly", keys: &[key(1, "RO access")], tips: "nondeterministic_output",
         feature: DataTypes, since: "2.8.0",
         complexity: "O(1) for every call. O(N) for a complete iteration, including enough command calls for the \
@@ -133,13 +133,13 @@ fn set(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
     let key = args.get(1)?;
     let fields = args.pairs_from(2)?;
     let mut hash = keys.open::<Hash>(key)?;
-    hash.value
-        .look_ahead(keys, fields.iter().map(|[field, _]| field))?;
+    let names = Vec::from_iter(fields.iter().map(|[field, _]| field));
+    hash.value.look_ahead(keys, names.iter().copied())?;
     let mut added = 0;
     for [field, value] in fields {
         added += i64::from(hash.value.insert(keys, slot_of(key), field, value.clone())?);
     }
-    keys.close_hash(key, hash, &["hset"])?;
+    keys.close_hash(key, hash, &[("hset", &names)])?;
     if args.is(0, "hmset") {
         reply.ok();
     } else {
@@ -155,7 +155,7 @@ fn set_if_absent(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWrit
     if is_new {
         let value = args.get(3)?.clone();
         hash.value.update(keys, slot_of(key), field, value)?;
-        keys.close_hash(key, hash, &["hset"])?;
+        keys.close_hash(key, hash, &[("hset", &[field])])?;
     }
     reply.int(is_new.into());
     Ok(())
@@ -165,14 +165,14 @@ fn delete(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
     let key = args.get(1)?;
     let mut hash = keys.open::<Hash>(key)?;
     hash.value.look_ahead(keys, args.from(2))?;
-    let mut removed = 0;
+    let mut removed = Vec::new();
     for field in args.from(2) {
-        removed += i64::from(hash.value.remove(keys, field)?.is_some());
+        removed.extend(hash.value.remove(keys, field)?.map(|_| field));
     }
-    if removed > 0 {
-        keys.close_hash(key, hash, &["hdel"])?;
+    if !removed.is_empty() {
+        keys.close_hash(key, hash, &[("hdel", &removed)])?;
     }
-    reply.int(removed);
+    reply.length(removed.len() as u64);
     Ok(())
 }
 
@@ -180,17 +180,17 @@ fn get_delete(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter)
     let key = args.get(1)?;
     // As in Redis, WRONGTYPE comes before errors in the arguments.
     let mut hash = keys.open::<Hash>(key)?;
-    let (fields, mut has_changed) = (options::only_fields(args)?, false);
+    let (fields, mut removed) = (options::only_fields(args)?, Vec::new());
     hash.value.look_ahead(keys, fields)?;
     reply.array(fields.len());
     for field in fields {
         let value = hash.value.remove(keys, field)?;
-        has_changed |= value.is_some();
+        removed.extend(value.is_some().then_some(field));
         reply.bulk_or_nil(value.as_deref());
         check_reply(reply.len())?;
     }
-    if has_changed {
-        keys.close_hash(key, hash, &["hdel"])?;
+    if !removed.is_empty() {
+        keys.close_hash(key, hash, &[("hdel", &removed)])?;
     }
     Ok(())
 }
@@ -205,7 +205,7 @@ fn increment(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) 
     let sum = before.checked_add(delta).ok_or(Failure::OVERFLOW)?;
     let text = Bytes::from(sum.to_string());
     hash.value.update(keys, slot_of(key), field, text)?;
-    keys.close_hash(key, hash, &["hincrby"])?;
+    keys.close_hash(key, hash, &[("hincrby", &[field])])?;
     reply.int(sum);
     Ok(())
 }
@@ -224,7 +224,7 @@ fn increment_float(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWr
     })?;
     reply.bulk(sum.as_bytes());
     hash.value.update(keys, slot_of(key), field, sum.into())?;
-    keys.close_hash(key, hash, &["hincrbyfloat"])?;
+    keys.close_hash(key, hash, &[("hincrbyfloat", &[field])])?;
     Ok(())
 }
 
@@ -290,7 +290,8 @@ fn random(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
 }
 
 fn scan_fields(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    scan::page(keys, args, reply, Hash::live, |value, reply| {
+    let page = |keys: &Keys<'_, '_>, hash: Hash, cursor, count| hash.live().page(keys, cursor, count);
+    scan::page(keys, args, reply, page, |value, reply| {
         reply.bulk(value);
         1
     })

@@ -1,4 +1,4 @@
-//! Commands on keys of any type: DEL, EXPIRE, RENAME, COPY, OBJECT and the like.
+//! Commands on keys of any type: DEL, EXPIRE, RENAME, COPY and the like.
 
 use std::ops::Range;
 
@@ -12,7 +12,6 @@ use crate::collections::stream::Stream;
 use crate::collections::{Collection, Hash, List, Members, Set, SortedSet};
 use crate::keys::{Class, Keys};
 use crate::layout::{Kind, Stored, slot_of};
-use crate::text::integer;
 use crate::txn::Order;
 
 commands! {
@@ -140,41 +139,14 @@ commands! {
         feature: DataTypes, since: "7.0.0", complexity: "O(1)",
     }
 
-    /// A container for object introspection commands
-    "object" => object {
-        arity: -2, acl: "", has_correction: true,
-        feature: DataTypes, since: "2.2.3", complexity: "Depends on subcommand",
-    }
-
-    /// Inspect the internal encoding of a Redis object
-    "object|encoding" "key" {
-        arity: 3, flags: "readonly", keys: &[key(2, "RO")], tips: "nondeterministic_output",
-        feature: DataTypes, since: "2.2.3", complexity: "O(1)",
-    }
-
-    /// Get the logarithmic access frequency counter of a Redis object
-    "object|freq" "key" {
-        arity: 3, flags: "readonly", keys: &[key(2, "RO")], tips: "nondeterministic_output",
-        feature: DataTypes, since: "2.2.3", complexity: "O(1)",
-    }
-
-    /// Get the time since a Redis object was last accessed
-    "object|idletime" "key" {
-        arity: 3, flags: "readonly", keys: &[key(2, "RO")], tips: "nondeterministic_output",
-        feature: DataTypes, since: "2.2.3", complexity: "O(1)",
-    }
-
-    /// Get the number of references to the value of the key
-    "object|refcount" "key" {
-        arity: 3, flags: "readonly", keys: &[key(2, "RO")], tips: "nondeterministic_output",
-        feature: DataTypes, since: "2.2.3", complexity: "O(1)",
-    }
-
     /// Get a number that stands for what a key holds
     FINGERPRINT => fingerprint {
         arity: 2, feature: DataTypes,
     }
 }
+
+/// The internal command by which WATCH gets the fingerprint of a key's value. Clients cannot send it.
+pub const FINGERPRINT: &str = "fingerprint of";
 
 fn delete(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let mut removed = 0;
@@ -451,98 +423,4 @@ fn put_collection<T: Collection>(keys: &mut Keys<'_, '_>, to: &[u8], copy: T, of
         }
     }
     Ok(())
-}
-
-// ---- OBJECT ----
-
-/// OBJECT: the answers that a Redis with its default settings would give about this value.
-fn object(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    if args.len() != 3 {
-        return Err(args.unknown_subcommand()?.into());
-    }
-    let found = keys.find(args.get(2)?)?;
-    let Some(stored) = found else {
-        reply.nil();
-        return Ok(());
-    };
-    if args.is(1, "encoding") {
-        let encoding = encoding(keys, args.get(2)?, &stored)?;
-        reply.bulk(encoding.as_bytes());
-    } else if args.is(1, "refcount") {
-        reply.int(1);
-    } else if keys.is_corrected && (args.is(1, "idletime") || args.is(1, "freq")) {
-        return Err(Failure::new(
-            "ERR Quorate does not track when or how often a key is used, and has no setting for it",
-        )
-        .into());
-    } else if args.is(1, "idletime") {
-        reply.int(0);
-    } else if args.is(1, "freq") {
-        return Err(Failure::new(
-            "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when \
-             switching between policies at runtime LRU and LFU data will take some time to adjust.",
-        )
-        .into());
-    } else {
-        return Err(args.unknown_subcommand()?.into());
-    }
-    Ok(())
-}
-
-/// The longest member or value of a compact collection.
-const COMPACT_BYTES_MAX: usize = 64;
-
-/// The internal command by which WATCH gets the fingerprint of a key's value. Clients cannot send it.
-pub const FINGERPRINT: &str = "fingerprint of";
-
-fn encoding(keys: &mut Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<&'static str, Stop> {
-    let is_compact = |members: &Members, most: u64| -> Result<bool, Stop> {
-        if members.len() > most {
-            return Ok(false);
-        }
-        for member in members.iter(keys) {
-            let (member, value) = member?;
-            if member.len().max(value.len()) > COMPACT_BYTES_MAX {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    };
-    Ok(match stored.kind {
-        Kind::String if stored.string_len() <= 20 && integer::parse(&stored.payload).is_some() => "int",
-        Kind::String if stored.string_len() <= 44 => "embstr",
-        Kind::String => "raw",
-        Kind::List => "quicklist",
-        Kind::Stream => "stream",
-        Kind::Hash => {
-            let hash = Hash::decode(&stored.payload, slot_of(key))?;
-            // Unlike in Redis, also for a large hash. It is the only quick way for an export to learn that it
-            // must ask for deadlines.
-            if hash.has_deadlines() {
-                "listpackex"
-            } else if is_compact(hash.stored(), 512)? {
-                "listpack"
-            } else {
-                "hashtable"
-            }
-        }
-        Kind::SortedSet => {
-            let set = SortedSet::decode(&stored.payload, slot_of(key))?;
-            if is_compact(set.members(), 128)? {
-                "listpack"
-            } else {
-                "skiplist"
-            }
-        }
-        Kind::Set => {
-            let set = Set::decode(&stored.payload, slot_of(key))?;
-            let mut is_of_integers = set.0.len() <= 512;
-            if is_of_integers {
-                for member in set.0.iter(keys) {
-                    is_of_integers &= integer::parse(&member?.0).is_some();
-                }
-            }
-            if is_of_integers { "intset" } else { "hashtable" }
-        }
-    })
 }

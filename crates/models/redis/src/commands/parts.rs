@@ -1,11 +1,12 @@
 //! Reads a long reply in parts, so that it need not be in memory at once: HGETALL, HKEYS, HVALS, SMEMBERS and
 //! LRANGE.
 
+use bytes::Bytes;
 use quorate_proto::{Query, Reply, ReplyWriter, Run};
 use quorate_storage::engine::{EngineError, View};
 
 use super::read_all::write;
-use super::{Args, Stop};
+use super::{Args, Stop, unmark};
 use crate::counts::KeyCounts;
 use crate::keys::Keys;
 use crate::layout::{Generations, ReadTime, Spaces};
@@ -43,7 +44,7 @@ pub fn part(
         Query::RunIn(run_in) => (run_in.database, &run_in.run),
         _ => return Ok(None),
     };
-    let Some(args) = command(run) else {
+    let Some(mut words) = command(run).map(<[_]>::to_vec) else {
         return Ok(None);
     };
     let mut txn = Txn::new(view);
@@ -54,7 +55,8 @@ pub fn part(
     }
     let mut reply = ReplyWriter::default();
     keys.counts_lookups = true;
-    let next = match write(&mut keys, &args, from, PART_BYTES, &mut reply) {
+    keys.revision = unmark(&mut words);
+    let next = match write(&mut keys, &Args(&words), from, PART_BYTES, &mut reply) {
         Ok(next) => next,
         Err(Stop::Engine(error)) => return Err(error),
         // Running the command normally will produce the error reply.
@@ -69,19 +71,17 @@ pub fn part(
 }
 
 /// The command, if it may have a long reply and is the only one.
-fn command(run: &Run) -> Option<Args<'_>> {
+fn command(run: &Run) -> Option<&[Bytes]> {
     let [words] = &run.commands[..] else {
         return None;
     };
-    let args = Args(words);
     let spec = super::find(words.first()?)?;
-    let is_one = spec.has_parts && spec.arity_fits(args.len());
-    (is_one && !run.is_transaction).then_some(args)
+    let is_one = spec.has_parts && spec.arity_fits(words.len());
+    (is_one && !run.is_transaction).then_some(words)
 }
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use quorate_proto::{Resp, Token};
     use quorate_storage::engine::{Engine as _, ModelDisk, ModelEngine};
 

@@ -77,7 +77,10 @@ fn source(keys: &mut Keys<'_, '_>, args: &Args<'_>) -> Result<Source, Stop> {
         return Ok(Source::Elements(list, range));
     }
     let (members, column) = if args.is(0, "smembers") {
-        (keys.read::<Set>(key)?.0.into(), Column::Members)
+        (
+            keys.read::<Set>(key)?.for_listing(keys)?.0.into(),
+            Column::Members,
+        )
     } else {
         let column = match () {
             () if args.is(0, "hkeys") => Column::Members,

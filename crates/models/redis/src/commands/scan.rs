@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 use quorate_random::Rng;
+use quorate_storage::engine::EngineError;
 
 use super::limits::check_reply;
 use super::{Args, Failure, Stop};
@@ -21,13 +22,16 @@ const REPEATED_MAX: u64 = 1 << 20;
 /// One random pick in a large collection costs about as much as scanning this many rows.
 const ROWS_PER_PICK: u64 = 32;
 
-/// Replies with a page of a collection. `put` writes what follows a member, and returns how many reply
+/// The next cursor of a scan, and members with their values.
+type Page = (u64, Vec<(Bytes, Bytes)>);
+
+/// Replies with a page of a collection. `read` gets the cursor and the count. `put` writes what follows a member, and returns how many reply
 /// elements that is.
 pub(super) fn page<T: Collection>(
     keys: &mut Keys<'_, '_>,
     args: &Args<'_>,
     reply: &mut ReplyWriter,
-    members: impl Fn(&T) -> Live<'_>,
+    read: impl FnOnce(&Keys<'_, '_>, T, u64, usize) -> Result<Page, EngineError>,
     put: impl Fn(&Bytes, &mut ReplyWriter) -> usize,
 ) -> Result<(), Stop> {
     let cursor = cursor(args, 2)?;
@@ -39,13 +43,15 @@ pub(super) fn page<T: Collection>(
         reply.array(0);
         return Ok(());
     }
-    let members = members(&opened.value);
     let (mut pattern, mut count, mut has_values) = (None, COUNT, true);
     let mut at = 3;
     while at < args.len() {
-        if args.is(at, "novalues") && keys.is_corrected && args.is(0, "hscan") {
+        if args.is(at, "novalues") && keys.is_corrected() && args.is(0, "hscan") {
             (has_values, at) = (false, at + 1);
             continue;
+        }
+        if args.is(at, "novalues") && keys.follows_redis_8() {
+            return Err(Failure::new("ERR NOVALUES option can only be used in HSCAN").into());
         }
         if args.is(at, "match") && at + 1 < args.len() {
             pattern = Some(args.get(at + 1)?);
@@ -60,7 +66,7 @@ pub(super) fn page<T: Collection>(
         }
         at += 2;
     }
-    let (next, page) = members.page(keys, cursor, count)?;
+    let (next, page) = read(keys, opened.value, cursor, count)?;
     reply.array(2);
     reply.bulk(next.to_string().as_bytes());
     let array = reply.open_array();

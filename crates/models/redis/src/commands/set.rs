@@ -1,5 +1,7 @@
 //! Set commands.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
@@ -43,6 +45,7 @@ commands! {
     /// Intersect multiple sets and store the resulting set in a key
     "sinterstore" "destination:key key#1..." => store_intersection {
         arity: -3, flags: "write denyoom", keys: &[key(1, "RW update"), keys_from(2, "RO access")], order: Announces,
+        corrections: &[Redis8Behavior],
         feature: DataTypes, since: "1.0.0",
         complexity: "O(N*M) worst case where N is the cardinality of the smallest set and M is the number of sets",
     }
@@ -50,6 +53,7 @@ commands! {
     /// Add multiple sets and store the resulting set in a key
     "sunionstore" "destination:key key#1..." => store_union {
         arity: -3, flags: "write denyoom", keys: &[key(1, "OW update"), keys_from(2, "RO access")], order: Announces,
+        corrections: &[Redis8Behavior],
         feature: DataTypes, since: "1.0.0",
         complexity: "O(N) where N is the total number of elements in all given sets",
     }
@@ -57,6 +61,7 @@ commands! {
     /// Subtract multiple sets and store the resulting set in a key
     "sdiffstore" "destination:key key#1..." => store_difference {
         arity: -3, flags: "write denyoom", keys: &[key(1, "OW update"), keys_from(2, "RO access")], order: Announces,
+        corrections: &[Redis8Behavior],
         feature: DataTypes, since: "1.0.0",
         complexity: "O(N) where N is the total number of elements in all given sets",
     }
@@ -84,12 +89,14 @@ commands! {
     "smembers" "key" => whole {
         arity: 2, flags: "readonly", keys: &[key(1, "RO access")], tips: "nondeterministic_output_order",
         has_parts: true,
+        corrections: &[Redis8Behavior],
         feature: DataTypes, since: "1.0.0", complexity: "O(N) where N is the set cardinality",
     }
 
     /// Get one or multiple random members from a set
     "srandmember" "key [count:int@2.6.0]" => random {
         arity: -2, flags: "readonly", keys: &[key(1, "RO access")], tips: "nondeterministic_output",
+        corrections: &[Redis8Behavior],
         feature: DataTypes, since: "1.0.0",
         complexity: "Without the count argument O(1), otherwise O(N) where N is the absolute value of the passed \
                      count",
@@ -98,6 +105,7 @@ commands! {
     /// Intersect multiple sets
     "sinter" "key..." => intersection {
         arity: -2, flags: "readonly", keys: &[keys_from(1, "RO access")], tips: "nondeterministic_output_order",
+        corrections: &[Redis8Behavior],
         feature: DataTypes, since: "1.0.0",
         complexity: "O(N*M) worst case where N is the cardinality of the smallest set and M is the number of sets",
     }
@@ -112,6 +120,7 @@ commands! {
     /// Add multiple sets
     "sunion" "key..." => union {
         arity: -2, flags: "readonly", keys: &[keys_from(1, "RO access")], tips: "nondeterministic_output_order",
+        corrections: &[Redis8Behavior],
         feature: DataTypes, since: "1.0.0",
         complexity: "O(N) where N is the total number of elements in all given sets",
     }
@@ -119,6 +128,7 @@ commands! {
     /// Subtract multiple sets
     "sdiff" "key..." => difference {
         arity: -2, flags: "readonly", keys: &[keys_from(1, "RO access")], tips: "nondeterministic_output_order",
+        corrections: &[Redis8Behavior],
         feature: DataTypes, since: "1.0.0",
         complexity: "O(N) where N is the total number of elements in all given sets",
     }
@@ -126,6 +136,7 @@ commands! {
     /// Incrementally iterate Set elements
     "sscan" "key cursor:int [MATCH pattern] [COUNT count:int]" => scan_members {
         arity: -3, flags: "readonly", keys: &[key(1, "RO access")], tips: "nondeterministic_output",
+        corrections: &[Redis8Behavior],
         feature: DataTypes, since: "2.8.0",
         complexity: "O(1) for every call. O(N) for a complete iteration, including enough command calls for the \
                      cursor to return back to 0. N is the number of elements inside the collection",
@@ -260,6 +271,9 @@ fn random(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
         reply.bulk_or_nil(member.as_deref());
         return Ok(());
     };
+    // Redis lists the whole set in its order.
+    let is_all = u64::try_from(wanted).is_ok_and(|wanted| wanted >= set.0.len());
+    let set = if is_all { set.for_listing(keys)? } else { set };
     let picked = scan::pick(keys, set.0.live(), wanted)?;
     reply.array(picked.len());
     for (member, _) in picked {
@@ -269,7 +283,11 @@ fn random(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
 }
 
 fn scan_members(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    scan::page(keys, args, reply, |set: &Set| set.0.live(), |_, _| 0)
+    let page = |keys: &Keys<'_, '_>, set: Set, cursor, count| {
+        let set = if cursor == 0 { set.for_listing(keys)? } else { set };
+        set.0.page(keys, cursor, count)
+    };
+    scan::page(keys, args, reply, page, |_, _| 0)
 }
 
 // ---- several sets ----
@@ -306,12 +324,22 @@ fn intersect_up_to(keys: &Keys<'_, '_>, sets: &[Set], limit: u64) -> Result<Vec<
 }
 
 fn unite(keys: &Keys<'_, '_>, sets: &[Set]) -> Result<Vec<Bytes>, Stop> {
-    members_of(keys, sets)
+    if !keys.follows_redis_8() {
+        return members_of(keys, sets);
+    }
+    let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
+    for member in sets.iter().flat_map(|set| set.0.iter(keys)) {
+        let (member, _) = member?;
+        if seen.insert(member.clone()) {
+            found.push(member);
+        }
+    }
+    Ok(found)
 }
 
 /// The members of any of the sets, in ascending order.
 fn members_of<'s>(keys: &Keys<'_, '_>, sets: impl IntoIterator<Item = &'s Set>) -> Result<Vec<Bytes>, Stop> {
-    let mut all = std::collections::BTreeSet::new();
+    let mut all = BTreeSet::new();
     for set in sets {
         for member in set.0.iter(keys) {
             all.insert(member?.0);
@@ -351,7 +379,10 @@ fn read_all(keys: &mut Keys<'_, '_>, names: &[Bytes]) -> Result<Vec<Set>, Stop> 
 
 fn combine(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, how: Combine) -> Done {
     let sets = read_all(keys, args.from(1))?;
-    let found = how(keys, &sets)?;
+    let mut found = how(keys, &sets)?;
+    if keys.follows_redis_8() {
+        Set::sort_if_integers(&mut found);
+    }
     reply.set(found.len());
     found.iter().for_each(|member| reply.bulk(member));
     Ok(())

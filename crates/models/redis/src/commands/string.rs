@@ -3,6 +3,9 @@
 //! Their effects are implemented once, in `ops`. This file parses the commands into the corresponding [`Op`]
 //! or [`Query`].
 
+pub(super) mod increment;
+pub(super) mod set_many;
+
 use quorate_proto::{Answer, Op, Query, ReplyWriter, SetCondition, SetExpiry};
 
 use super::compare::Comparison;
@@ -25,7 +28,7 @@ commands! {
         arity: -3, flags: "write denyoom",
         keys: &[key(1, "RW access update variable_flags").notes("RW and ACCESS due to the optional `GET` argument")],
         route: Short(parse_set), returns_data: If(|args, _| has_get(args)), key_flags: Some(flags_of_set),
-        later_options: Some((NewerCommands, has_comparison)), order: Plain,
+        later_options: &[(NewerCommands, has_comparison)], order: Plain,
         feature: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
 
@@ -236,8 +239,9 @@ impl SetOptions {
         time: None,
     };
 
-    fn parse(args: &dyn Words) -> Result<Self, Failure> {
-        let (mut options, mut at, count) = (Self::NONE, 3, args.count());
+    /// Parses the arguments from `at` on.
+    fn parse(args: &dyn Words, mut at: usize) -> Result<Self, Failure> {
+        let (mut options, count) = (Self::NONE, args.count());
         while at < count {
             let word = args.word(at);
             if word.eq_ignore_ascii_case(b"nx") && options.condition != SetCondition::IfPresent {
@@ -285,7 +289,7 @@ fn parse_set(args: &dyn Words, now_ms: u64) -> Parsed {
     if args.count() == 3 {
         return SetOptions::NONE.request(args, now_ms);
     }
-    let options = SetOptions::parse(args)?;
+    let options = SetOptions::parse(args, 3)?;
     match options.comparison {
         None => options.request(args, now_ms),
         Some(_) => Ok(Request::Whole(Failure::SYNTAX)),
@@ -293,10 +297,10 @@ fn parse_set(args: &dyn Words, now_ms: u64) -> Parsed {
 }
 
 fn set(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    if !keys.is_corrected {
+    if !keys.is_corrected() {
         return short::run(keys, parse_set(args, keys.now_ms())?, reply);
     }
-    let options = SetOptions::parse(args)?;
+    let options = SetOptions::parse(args, 3)?;
     let request = options.request(args, keys.now_ms())?;
     if let Some((comparison, at)) = options.comparison {
         let key = args.get(1)?;

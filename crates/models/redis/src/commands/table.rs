@@ -2,12 +2,11 @@
 
 use std::sync::LazyLock;
 
-use quorate_proto::Feature;
-
+use super::corrected::{self, MARKS};
 use super::spec::{Command, Index, PipelineRole, Spec};
 use super::{
     Function, bits, blocking, compare, connection, database, dump, functions, geo, hash, hyperloglog, key,
-    lcs, list, listing, memory, publish, scripts, set, sort, sorted_set, stream, string, unmarked,
+    lcs, list, listing, memory, object, publish, scripts, set, sort, sorted_set, stream, string, unmarked,
 };
 
 static FILES: &[&[Command<Function>]] = &[
@@ -30,6 +29,7 @@ static FILES: &[&[Command<Function>]] = &[
     list::COMMANDS,
     listing::COMMANDS,
     memory::COMMANDS,
+    object::COMMANDS,
     publish::COMMANDS,
     scripts::COMMANDS,
     set::COMMANDS,
@@ -39,11 +39,15 @@ static FILES: &[&[Command<Function>]] = &[
     sorted_set::range::COMMANDS,
     stream::entries::COMMANDS,
     stream::group::COMMANDS,
+    stream::idempotence::COMMANDS,
     stream::info::COMMANDS,
     stream::pending::COMMANDS,
     stream::read::COMMANDS,
     stream::references::COMMANDS,
+    stream::release::COMMANDS,
     string::COMMANDS,
+    string::increment::COMMANDS,
+    string::set_many::COMMANDS,
 ];
 
 static COMMANDS: LazyLock<Vec<Command<Function>>> = LazyLock::new(|| {
@@ -54,18 +58,20 @@ static COMMANDS: LazyLock<Vec<Command<Function>>> = LazyLock::new(|| {
     commands
 });
 
-/// The declarations of the corrected versions: commands with a bug fix that older replicas lack.
-static CORRECTED: LazyLock<Vec<Command<Function>>> = LazyLock::new(|| {
-    let mut commands = COMMANDS.clone();
-    commands.retain(|command| command.has_correction || command.later_options.is_some());
-    for Command { spec, .. } in &mut commands {
-        spec.feature = match spec.later_options.take() {
-            Some((feature, _)) if !spec.has_correction => feature,
-            _ => Feature::Corrections,
-        };
-        spec.has_correction = false;
-    }
-    commands
+/// The declarations of the commands that have a later revision, for each of the [`MARKS`].
+static MARKED: LazyLock<[Vec<Command<Function>>; MARKS.len()]> = LazyLock::new(|| {
+    MARKS.map(|(.., feature)| {
+        let mut commands = COMMANDS.clone();
+        commands.retain(|command| {
+            let options = command.later_options.iter().map(|(feature, _)| feature);
+            let mut changes = command.corrections.iter().chain(options);
+            changes.any(|change| change.since() == feature.since())
+        });
+        for Command { spec, .. } in &mut commands {
+            (spec.feature, spec.corrections, spec.later_options) = (feature, &[], &[]);
+        }
+        commands
+    })
 });
 
 /// The commands and subcommands that clients can send.
@@ -105,12 +111,12 @@ pub fn announcer_number(name: &[u8]) -> Option<u8> {
 
 /// The command of this name, with its function.
 pub(super) fn command(name: &[u8]) -> Option<&'static Command<Function>> {
-    static INDEXES: LazyLock<[Index<&Command<Function>>; 2]> = LazyLock::new(|| {
-        [&*COMMANDS, &*CORRECTED].map(|commands| {
+    static INDEXES: LazyLock<[Index<&Command<Function>>; 1 + MARKS.len()]> = LazyLock::new(|| {
+        [&*COMMANDS, &MARKED[0], &MARKED[1]].map(|commands| {
             let named = commands.iter().map(|command| (command.name, command));
             Index::new(named.filter(|(name, _)| !name.contains('|')))
         })
     });
-    let sent = unmarked(name);
-    INDEXES[usize::from(sent.len() < name.len())].get(sent)
+    let (sent, revision) = corrected::split(name);
+    INDEXES[revision as usize].get(sent)
 }

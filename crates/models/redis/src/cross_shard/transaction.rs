@@ -126,9 +126,15 @@ impl Transaction {
     /// later changes.
     pub(super) fn publisher_of(&self, publication: &Publication) -> u16 {
         match (publication, &self.work) {
-            (Publication::KeyEvent { database: 0, key, .. }, _)
+            (
+                Publication::KeyEvent { database: 0, key, .. }
+                | Publication::FieldEvent { database: 0, key, .. },
+                _,
+            )
             | (Publication::Read { key, .. }, Work::Run { database: 0, .. }) => slot_of(key),
-            (Publication::KeyEvent { .. } | Publication::Read { .. }, _) => DATABASES_SLOT,
+            (Publication::KeyEvent { .. } | Publication::FieldEvent { .. } | Publication::Read { .. }, _) => {
+                DATABASES_SLOT
+            }
             (Publication::Message { .. } | Publication::Overdue(_), work) => answer_slot(work),
         }
     }

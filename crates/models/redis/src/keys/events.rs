@@ -44,6 +44,30 @@ impl Keys<'_, '_> {
         }
     }
 
+    /// Whether the events of hashes are also published with their fields.
+    pub(crate) fn notifies_fields(&self) -> bool {
+        self.key_events.0 & Class::Hash.bit() != 0 && self.key_events.has_fields()
+    }
+
+    /// Like [`Self::notify`], for an event that concerns these fields of a hash.
+    pub(crate) fn notify_fields<'f>(
+        &mut self,
+        event: &'static str,
+        key: &[u8],
+        fields: impl IntoIterator<Item = &'f Bytes>,
+    ) {
+        self.notify(Class::Hash, event, key);
+        if self.notifies_fields() {
+            self.publications.push(Publication::FieldEvent {
+                database: self.database,
+                event: Bytes::from_static(event.as_bytes()),
+                key: Bytes::copy_from_slice(key),
+                // Copied, because a slice would pin the whole buffer that the log entry was read into.
+                fields: Vec::from_iter(fields.into_iter().map(|field| Bytes::copy_from_slice(field))),
+            });
+        }
+    }
+
     /// Publishes `new`. It precedes the event of the command that creates the key.
     #[inline]
     pub(crate) fn notify_new(&mut self, key: &[u8]) {
@@ -57,27 +81,26 @@ impl Keys<'_, '_> {
 
     /// Publishes the events for the old value of a key that a blind write replaces. This must not change any
     /// row: replicas learn of the setting at different times, and must still store the same bytes.
+    ///
+    /// Returns whether the key is new, if an enabled event depends on that.
     #[inline]
-    pub(crate) fn notify_unread(&mut self, key: &[u8]) -> Result<(), EngineError> {
+    pub(crate) fn notify_unread(&mut self, key: &[u8]) -> Result<bool, EngineError> {
         if self.key_events.0
             & (Class::Expired.bit() | Class::New.bit() | Class::Hash.bit() | Class::Generic.bit())
             == 0
         {
-            return Ok(());
+            return Ok(false);
         }
         self.use_clock_of(key);
         match self.load_even_expired(&self.location.data_key(key))? {
             Some(old) if old.has_ended(self.read_time()) => self.notify_expired(key),
             Some(old) => {
-                self.notify_fields(key, &old, self.now_ms());
-                if !old.has_no_field_left(self.now_ms()) {
-                    return Ok(());
-                }
+                self.notify_due_fields(key, &old, self.now_ms())?;
+                return Ok(old.has_no_field_left(self.now_ms()));
             }
             None => {}
         }
-        self.notify_new(key);
-        Ok(())
+        Ok(true)
     }
 
     /// Publishes the events for a result that has replaced a key. `event` is `None` if the result was empty.

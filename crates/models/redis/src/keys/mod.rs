@@ -42,6 +42,14 @@ pub(crate) enum Time {
     Read(ReadTime),
 }
 
+/// Which behavior of a command runs, if it has [several](crate::commands::correct).
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Revision {
+    First,
+    Corrected,
+    Redis8,
+}
+
 /// The keys of a shard, as one log entry or one read sees them.
 pub struct Keys<'t, 'v> {
     pub(crate) txn: &'t mut Txn<'v>,
@@ -53,8 +61,8 @@ pub struct Keys<'t, 'v> {
     pub(crate) generations: &'t mut Generations,
     /// Random numbers for commands such as SPOP. They are the same on every replica.
     pub(crate) random: Rng,
-    /// Whether the current command runs in its [corrected](crate::commands::correct) version.
-    pub(crate) is_corrected: bool,
+    /// The revision in which the current command runs.
+    pub(crate) revision: Revision,
     /// The expired keys that the current command has removed, with their databases.
     pub(crate) expired: Vec<(u8, Location, Bytes)>,
     /// Which keyspace notifications are enabled.
@@ -92,7 +100,7 @@ impl<'t, 'v> Keys<'t, 'v> {
             time: Time::Entry(time.into()),
             generations,
             random: Rng::new(seed),
-            is_corrected: false,
+            revision: Revision::First,
             expired: Vec::new(),
             key_events: KeyEvents::default(),
             publications: Vec::new(),
@@ -137,6 +145,16 @@ impl<'t, 'v> Keys<'t, 'v> {
     /// Loads the table of the databases 1 to 15.
     pub(crate) fn databases(&self) -> Result<Databases, EngineError> {
         Databases::load(self.txn, self.generations.space())
+    }
+
+    /// Whether the current command runs in a later revision than its first.
+    pub(crate) fn is_corrected(&self) -> bool {
+        self.revision >= Revision::Corrected
+    }
+
+    /// Whether the current command follows Redis 8 where that differs from Redis 7.0.
+    pub(crate) fn follows_redis_8(&self) -> bool {
+        self.revision >= Revision::Redis8
     }
 
     // ---- any key ----

@@ -29,23 +29,23 @@ impl Keys<'_, '_> {
             let expiry = expiry.map_or(SetExpiry::Clear, SetExpiry::Set);
             return self.set(key, &within.slice_ref(value), expiry, SetCondition::Always);
         }
-        self.notify_unread(key)?;
+        let is_new = self.notify_unread(key)?;
         let at = self.location.data_key(key);
         let Some(expiry) = expiry else {
             self.txn.put(at, self.encode(None, value));
-            self.notify_set(key, false);
+            self.notify_set(key, is_new, false);
             return Ok(Answer::Ok);
         };
-        self.notify_set(key, true);
         match self.future_ms(expiry) {
             Some(deadline) => {
+                self.notify_set(key, is_new, true);
                 self.txn
                     .put(self.location.expiry_key(deadline, key), Bytes::new());
                 self.txn.put(at, self.encode(Some(deadline), value));
             }
             None => {
                 self.txn.delete(at);
-                self.notify_expired(key);
+                self.notify_stored(key, !is_new, None);
             }
         }
         Ok(Answer::Ok)
@@ -125,27 +125,24 @@ impl Keys<'_, '_> {
             SetExpiry::Set(expiry) => match self.future_ms(expiry) {
                 Some(deadline) => Some(deadline),
                 None => {
-                    // The new deadline has already passed. Publish the events of Redis, which would store the
-                    // key and then expire it.
-                    match old {
-                        Some(old) => self.erase(key, at, old),
-                        None => {
-                            self.txn.touch(at, None);
-                            self.notify_new(key);
-                        }
+                    // The new deadline has already passed.
+                    if let Some(old) = old {
+                        self.erase(key, at, old);
+                        self.notify(Class::Generic, "del", key);
                     }
-                    self.notify_set(key, true);
-                    self.notify_expired(key);
                     return Ok(());
                 }
             },
         };
         self.put_string(key, at, old, deadline_ms, value)?;
-        self.notify_set(key, matches!(expiry, SetExpiry::Set(_)));
+        self.notify_set(key, false, matches!(expiry, SetExpiry::Set(_)));
         Ok(())
     }
 
-    fn notify_set(&mut self, key: &[u8], gives_deadline: bool) {
+    fn notify_set(&mut self, key: &[u8], is_new: bool, gives_deadline: bool) {
+        if is_new {
+            self.notify_new(key);
+        }
         self.notify(Class::String, "set", key);
         if gives_deadline {
             self.notify(Class::Generic, "expire", key);

@@ -31,6 +31,29 @@ pub(crate) fn add(stored: &[u8], delta: f64) -> Result<String, CommandError> {
     )
 }
 
+/// The text of `a - b`.
+pub(crate) fn difference(a: &[u8], b: &[u8]) -> Result<String, CommandError> {
+    let ((a_text, a_value), (b_text, b_value)) = parse(a).zip(parse(b)).ok_or(CommandError::NotAFloat)?;
+    match exact_units(a_text, a_value).zip(exact_units(b_text, b_value)) {
+        Some((a, b)) => Ok(text_of_units(a - b)),
+        None => add(a, -b_value),
+    }
+}
+
+/// A number as C's `%.17g` prints it, which is how Redis 7.0 writes a score.
+pub(crate) fn with_17_digits(number: f64) -> String {
+    if number == 0.0 || !number.is_finite() {
+        return number.to_string();
+    }
+    let scientific = format!("{number:.16e}");
+    let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
+    match exponent.parse::<i32>().unwrap_or_default() {
+        16 => format!("{number:.0}"),
+        exponent @ -4..16 => without_trailing_zeros(format!("{number:.*}", (16 - exponent) as usize)),
+        exponent => format!("{}e{exponent:+03}", without_trailing_zeros(mantissa.to_owned())),
+    }
+}
+
 /// Parses a floating-point argument of a command.
 pub(crate) fn argument(text: &[u8]) -> Option<f64> {
     parse(text).map(|(_, value)| value)
@@ -139,6 +162,26 @@ mod tests {
                 Ok(sum),
                 "{stored} + {delta}"
             );
+        }
+    }
+
+    #[test]
+    fn seventeen_digits_are_printed_as_by_c() {
+        let table = [
+            (3.0, "3"),
+            (3.1, "3.1000000000000001"),
+            (-0.5, "-0.5"),
+            (1e16, "10000000000000000"),
+            (1e17, "1e+17"),
+            (1.5e300, "1.5000000000000001e+300"),
+            (0.0001, "0.0001"),
+            (0.00001, "1.0000000000000001e-05"),
+            (f64::NEG_INFINITY, "-inf"),
+            (-0.0, "-0"),
+            (9_007_199_254_740_993.0, "9007199254740992"),
+        ];
+        for (number, text) in table {
+            assert_eq!(with_17_digits(number), text);
         }
     }
 

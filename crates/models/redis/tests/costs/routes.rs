@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_model_redis::commands::listing::{PAGE_KEYS, position, scan_options};
 use quorate_model_redis::commands::spec::Route;
 use quorate_model_redis::commands::{self, Request, Words};
-use quorate_proto::{Answer, Op, Query, RunIn, Token};
+use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Op, Query, RunIn, Token};
 use quorate_random::Rng;
 
 use super::shard::Shard;
@@ -68,7 +68,7 @@ impl Shard {
     fn whole(&mut self, mut args: Vec<Bytes>) -> Answer {
         let writes = commands::find(&args[0]).unwrap().writes;
         commands::dump::name_restore(&mut args);
-        commands::correct(&mut args);
+        commands::correct(&mut args, CLUSTER_VERSION_MAX);
         let run = self.run_of(vec![args]);
         match self.database {
             _ if writes => self.try_out(&self.op_of(run)),

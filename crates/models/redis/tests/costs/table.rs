@@ -239,7 +239,7 @@ fn every_command_on_keys_has_a_case() {
 #[test]
 #[ignore = "needs Redis 8 in QUORATE_REDIS_8"]
 fn the_cases_quote_what_redis_documents() {
-    let mut redis = Redis::of(RedisServer::named_by("QUORATE_REDIS_8"), Resp::Two);
+    let mut redis = Redis::of(RedisServer::start(), Resp::Two);
     for case in cases() {
         let docs =
             String::from_utf8(redis.run(&line(&format!("command docs {}", case.spec().name)))).unwrap();

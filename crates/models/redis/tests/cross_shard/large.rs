@@ -100,7 +100,7 @@ fn large_values_over_slots_get_the_replies_of_one_shard() {
 fn large_values_over_slots_get_the_replies_of_redis_8() {
     let fresh_seed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_micros() as u64;
     compare(fresh_seed, 10_000, || {
-        let mut redis = Redis::of(RedisServer::named_by("QUORATE_REDIS_8"), Resp::Two);
+        let mut redis = Redis::of(RedisServer::start(), Resp::Two);
         move |commands: &Commands| commands.iter().flat_map(|command| redis.run(command)).collect()
     });
 }

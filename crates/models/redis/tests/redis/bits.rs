@@ -260,7 +260,7 @@ fn number(rng: &mut Rng) -> i64 {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn bits_are_those_of_redis() {
     compare(21, CASES, generate);
 }

@@ -99,7 +99,7 @@ pub(crate) fn may_block(name: &[u8]) -> bool {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn blocking_commands_are_those_of_redis_in_a_transaction() {
     compare(31, CASES, generate);
 }

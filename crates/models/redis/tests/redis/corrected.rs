@@ -1,7 +1,7 @@
 //! Commands whose behavior was corrected in a later cluster version. Old log entries keep the first behavior.
 
-use quorate_model_redis::commands;
-use quorate_proto::Resp;
+use quorate_model_redis::commands::{self, dump};
+use quorate_proto::{Feature, Resp};
 use quorate_random::Rng;
 use quorate_testing::resp::Reply;
 
@@ -9,9 +9,7 @@ use super::peer::Ours;
 use super::{Beside, line};
 
 fn ask(ours: &mut Ours, text: &str) -> Vec<String> {
-    let mut args = line(text);
-    commands::correct(&mut args);
-    Reply::read(&mut &ours.run(&args, Resp::Two)[..]).texts()
+    Reply::read(&mut &ours.run(&line(text), Resp::Two)[..]).texts()
 }
 
 /// Redis 7.0 is wrong here, so the entries are counted.
@@ -19,6 +17,7 @@ fn ask(ours: &mut Ours, text: &str) -> Vec<String> {
 fn the_lag_is_what_a_group_has_left_to_read() {
     for seed in 0..100 {
         let (mut ours, mut rng, deletes) = (Ours::default(), Rng::new(seed), seed % 2 == 1);
+        ours.cluster_version = (seed % 4 < 2).then_some(Feature::Corrections.since());
         ask(&mut ours, "xgroup create s g 0 mkstream");
         for id in 1..100u64 {
             let command = match rng.below(10) {
@@ -45,8 +44,106 @@ fn the_lag_is_what_a_group_has_left_to_read() {
     }
 }
 
+/// Commands, each with its reply in Redis 7.0 and in Redis 8.8. All run at the time 1000.
+const CHANGED: &[[&str; 3]] = &[
+    ["zadd z 2 b 19.99 p 1 a", "3", "3"],
+    ["zscan z 0", "0 b 2 p 19.989999999999998 a 1", "0 a 1 b 2 p 19.99"],
+    ["sadd n 10 2 -1", "3", "3"],
+    ["smembers n", "10 2 -1", "-1 2 10"],
+    ["geoadd places 13.361389 38.115556 a", "1", "1"],
+    [
+        "geopos places a",
+        "13.36138933897018433 38.11555639549629859",
+        "13.361389338970184 38.1155563954963",
+    ],
+    ["bitcount none x", "0", "ERR syntax error"],
+    ["bitop one to none", "ERR syntax error", "0"],
+    ["zunionstore to 1 z aggregate count", "ERR syntax error", "3"],
+    ["rpush l 1", "1", "1"],
+    ["object encoding l", "quicklist", "listpack"],
+    ["xgroup create s g 0 mkstream", "OK", "OK"],
+    ["xreadgroup group g c streams s >", "", ""],
+    ["xinfo consumers s g", "", "name c pending 0 idle 0 inactive -1"],
+    ["xreadgroup group g c claim 5 streams s >", "ERR syntax error", ""],
+    [
+        "xadd s idmpauto p * f v",
+        "ERR Invalid stream ID specified as stream command argument",
+        "1000-0",
+    ],
+];
+
+fn at_version(cluster_version: u16) -> Ours {
+    let mut ours = Ours::default();
+    (ours.cluster_version, ours.fixed_ms) = (Some(cluster_version), Some(1000));
+    ours
+}
+
+/// The order of collections is the one that the earlier release had.
 #[test]
-#[ignore = "needs redis-server"]
+fn commands_follow_redis_8_only_once_the_cluster_does() {
+    let version = Feature::Redis8Behavior.since();
+    let (mut old, mut new) = (at_version(version - 1), at_version(version));
+    for [command, before, after] in CHANGED {
+        assert_eq!(
+            [old.ask(command), new.ask(command)],
+            [*before, *after],
+            "{command}"
+        );
+    }
+    assert_eq!(new.ask("zincrby prices 19.99 p"), "19.99");
+}
+
+#[test]
+fn payloads_of_redis_7_2_and_later_are_restored_only_once_the_cluster_follows_redis_8() {
+    let version = Feature::Redis8Behavior.since();
+    let refusal = "-ERR DUMP payload version or checksum are wrong\r\n";
+    for (rdb_version, is_known) in [
+        (11, true),
+        (12, true),
+        (14, true),
+        (80, true),
+        (15, false),
+        (81, false),
+    ] {
+        let mut args = line("restore k 0 payload");
+        args[3] = dump::seal(b"\0\x01v".to_vec(), rdb_version).into();
+        assert_eq!(at_version(version - 1).run(&args, Resp::Two), refusal.as_bytes());
+        let reply = at_version(version).run(&args, Resp::Two);
+        assert_eq!(
+            reply,
+            if is_known { "+OK\r\n" } else { refusal }.as_bytes(),
+            "{rdb_version}"
+        );
+    }
+}
+
+#[test]
+fn a_command_is_marked_once_with_the_newest_revision_that_it_needs() {
+    let version = Feature::Redis8Behavior.since();
+    for (text, names) in [
+        ("xadd s * idmp acked", ["xadd", "xadd", "xadd"]),
+        ("xadd s acked * f v", ["xadd", "xadd 2", "xadd 2"]),
+        (
+            "xadd s acked maxlen ~ 5 idmp p i * f v",
+            ["xadd", "xadd 2", "xadd 3"],
+        ),
+        ("xinfo groups s", ["xinfo", "xinfo 2", "xinfo 3"]),
+        ("smembers s", ["smembers", "smembers", "smembers 3"]),
+    ] {
+        for (version, name) in [Feature::Queues.since(), version - 1, version]
+            .into_iter()
+            .zip(names)
+        {
+            let mut args = line(text);
+            commands::correct(&mut args, version);
+            commands::correct(&mut args, version);
+            assert_eq!(args[0], name, "{text}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
 fn long_members_that_begin_alike_are_in_the_order_of_redis() {
     let (mut beside, start) = (Beside::new(Resp::Two), "m".repeat(512));
     let mut run = |text: &str| beside.run(&line(&text.replace('~', &start)));

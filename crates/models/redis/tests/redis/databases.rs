@@ -90,7 +90,7 @@ pub(crate) fn generate(rng: &mut Rng) -> Vec<Bytes> {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn databases() {
     // The table ends in database 1.
     compare(11, TABLE, generate);

@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use quorate_proto::Resp;
 use quorate_random::Rng;
+use quorate_testing::RedisServer;
 
+use super::peer::Redis;
 use super::{Beside, COMMANDS, command, line};
 
 /// A string as Redis dumps it, without version and checksum.
@@ -205,7 +207,7 @@ fn rounds() -> u64 {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn restoring_is_that_of_redis() {
     let mut beside = Beside::new(Resp::Two);
     for case in CASES {
@@ -223,9 +225,19 @@ fn restoring_is_that_of_redis() {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn each_restores_what_the_other_has_dumped() {
-    let mut beside = Beside::new(Resp::Two);
+    exchange_dumps(Beside::new(Resp::Two));
+}
+
+#[test]
+#[ignore = "needs Valkey"]
+fn dumps_are_exchanged_with_valkey() {
+    let valkey = Redis::of(RedisServer::named_by("QUORATE_VALKEY"), Resp::Two);
+    exchange_dumps(Beside::of(valkey, Resp::Two));
+}
+
+fn exchange_dumps(mut beside: Beside) {
     let mut rng = Rng::new(12);
     for _ in 0..rounds() {
         beside.run(&line("del {k}from"));
@@ -241,7 +253,7 @@ fn each_restores_what_the_other_has_dumped() {
 
 /// Redis itself may stop at some of these.
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn damaged_payloads_are_refused_or_read_as_something_else() {
     let mut beside = Beside::new(Resp::Two);
     let mut rng = Rng::new(13);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_model_redis::KeyEvents;
-use quorate_proto::{Publication, Resp};
+use quorate_proto::{Notification, Resp};
 use quorate_random::Rng;
 
 use super::{
@@ -87,9 +87,9 @@ impl Listening {
         let mut lines = lines.take_while(|text| text != "end-of-events");
         let mut events = Vec::new();
         while let Some(text) = lines.next() {
-            if let Some(event) = text.strip_prefix("__keyevent@") {
-                // The key's length is between.
-                events.push(format!("{} {}", event.replace("__:", " "), lines.nth(1).unwrap()));
+            if text.starts_with("__key") || text.starts_with("__subkey") {
+                // The message's length is between.
+                events.push(format!("{text} {}", lines.nth(1).unwrap()));
             }
         }
         events
@@ -104,7 +104,14 @@ impl Listening {
             }
         }
         let theirs = self.heard();
-        let ours: Vec<_> = self.beside.ours.published.drain(..).map(shown).collect();
+        let (published, setting) = (
+            std::mem::take(&mut self.beside.ours.published),
+            self.beside.ours.key_events,
+        );
+        let ours = published
+            .iter()
+            .flat_map(|publication| publication.notifications(setting));
+        let ours = Vec::from_iter(ours.map(shown));
         let sent = &self.beside.sent;
         assert_eq!(
             ours,
@@ -116,19 +123,16 @@ impl Listening {
     }
 }
 
-fn shown(publication: Publication) -> String {
-    let Publication::KeyEvent { database, event, key } = publication else {
-        panic!("{publication:?}")
-    };
-    format!(
-        "{database} {} {}",
-        event.escape_ascii(),
-        String::from_utf8_lossy(&key)
-    )
+fn shown(notification: Notification<'_>) -> String {
+    let (channel, payload) = (
+        notification.channel(notification.database),
+        notification.payload(),
+    );
+    String::from_utf8_lossy(&[channel, payload].join(&b' ')).into_owned()
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn of_restore() {
     let mut listening = Listening::new("EAn");
     for value in [&b"\0\x01v"[..], b"\x01\x01\x01v", b"\x13\0\0\0\0\0\0\0\0\0\0"] {
@@ -142,7 +146,7 @@ fn of_restore() {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn each_class_has_the_events_that_it_has_in_redis() {
     for letters in ["EAn", "Eg", "E$", "El", "Es", "Ez", "Ex", "En", "An"] {
         let mut listening = Listening::new(letters);
@@ -155,7 +159,7 @@ fn each_class_has_the_events_that_it_has_in_redis() {
 
 pub(crate) fn compare_family(table: &[&str], generate: impl Fn(&mut Rng) -> Vec<Bytes>, class: char) {
     // The second setting shows an event that is in the wrong class.
-    for letters in ["EAn".to_owned(), format!("E{class}")] {
+    for letters in ["EAnST".to_owned(), format!("K{class}")] {
         let mut listening = Listening::new(&letters);
         for case in table {
             listening.compare(&[line(case)]);
@@ -173,7 +177,7 @@ pub(crate) fn compare_family(table: &[&str], generate: impl Fn(&mut Rng) -> Vec<
 macro_rules! families {
     ($($test:ident: $family:ident::$table:ident, $class:literal;)+) => {$(
         #[test]
-        #[ignore = "needs redis-server"]
+        #[ignore = "needs Redis 8"]
         fn $test() {
             compare_family($family::$table, $family::generate, $class);
         }

@@ -231,13 +231,13 @@ pub(crate) fn generate(rng: &mut Rng) -> Vec<Bytes> {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn places_are_those_of_redis() {
     compare(9, CASES, generate);
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn coordinates_are_those_of_redis() {
     for version in [Resp::Two, Resp::Three] {
         let mut beside = Beside::new(version);

@@ -82,7 +82,7 @@ pub(crate) fn generate(rng: &mut Rng) -> Vec<Bytes> {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn hashes_are_those_of_redis() {
     compare(1, CASES, generate);
 }

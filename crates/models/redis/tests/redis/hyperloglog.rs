@@ -130,13 +130,13 @@ fn generate_counts(rng: &mut Rng) -> Vec<Bytes> {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn estimates_are_stored_as_by_redis() {
     compare(22, CASES, generate);
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn estimates_are_those_of_redis() {
     compare(23, &[], generate_counts);
 }

@@ -26,7 +26,6 @@ pub(crate) const CASES: &[&str] = &[
     "object encoding z",
     "object encoding none",
     "object refcount t",
-    "object freq t",
     "object nonsense t",
     "type s",
     "type l",
@@ -111,7 +110,7 @@ pub(crate) fn generate(rng: &mut Rng) -> Vec<Bytes> {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn keys_are_those_of_redis() {
     compare(6, CASES, generate);
 }

@@ -61,7 +61,7 @@ fn generate(rng: &mut Rng) -> Vec<Bytes> {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn common_bytes_are_those_of_redis() {
     compare(25, CASES, generate);
 }

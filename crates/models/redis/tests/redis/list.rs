@@ -125,7 +125,7 @@ pub(crate) fn generate(rng: &mut Rng) -> Vec<Bytes> {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn lists_are_those_of_redis() {
     compare(2, CASES, generate);
 }

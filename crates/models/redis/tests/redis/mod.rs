@@ -1,4 +1,4 @@
-//! Differential tests against a real Redis 7.0: the same commands must get the same replies, byte for byte, in RESP2
+//! Differential tests against a real Redis 8: the same commands must get the same replies, byte for byte, in RESP2
 //! and RESP3.
 //!
 //! Each family has a generator of random commands over a few keys, so that commands meet keys of other types. A table
@@ -17,11 +17,13 @@ mod key;
 mod lcs;
 mod list;
 mod newer;
+mod order;
 pub(crate) mod peer;
 mod set;
 mod sort;
 mod sorted_set;
 mod stream;
+mod stream_times;
 mod string;
 
 use std::fmt::Write as _;

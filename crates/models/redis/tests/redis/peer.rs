@@ -10,7 +10,7 @@ use quorate_model_redis::{
     EntryTime, Generations, KeyEvents, Keys, ReadTime, Space, SweepCursor, Txn, apply, commands,
     database_sweep,
 };
-use quorate_proto::{Publication, ReplyWriter, Resp};
+use quorate_proto::{CLUSTER_VERSION_MAX, Publication, ReplyWriter, Resp};
 use quorate_storage::engine::{EngineError, Pairs, View};
 use quorate_testing::RedisServer;
 use quorate_testing::resp::{Reply, encode};
@@ -66,6 +66,10 @@ pub(crate) struct Ours {
     rows: Rows,
     generations: Generations,
     pub(crate) has_old_forms: bool,
+    /// The newest, if `None`.
+    pub(crate) cluster_version: Option<u16>,
+    /// The real time, if `None`.
+    pub(crate) fixed_ms: Option<u64>,
     commands: u64,
     database: u8,
     pub(crate) key_events: KeyEvents,
@@ -86,15 +90,10 @@ impl Ours {
             return b"+OK\r\n".to_vec();
         }
         let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
+        let now_ms = self.fixed_ms.unwrap_or(now_ms);
         let args = &mut args.to_vec();
+        commands::correct(args, self.cluster_version.unwrap_or(CLUSTER_VERSION_MAX));
         commands::dump::name_restore(args);
-        // The first forms of these, which old logs hold, are those of Redis 7.0. `corrected` tests the others.
-        if !matches!(
-            &args[0].to_ascii_lowercase()[..],
-            b"object" | b"xinfo" | b"xreadgroup"
-        ) {
-            commands::correct(args);
-        }
         let mut reply = ReplyWriter::default();
         let mut txn = Txn::new(&self.rows);
         let writes = commands::find(&args[0]).is_some_and(|spec| spec.writes);
@@ -127,6 +126,13 @@ impl Ours {
 }
 
 impl Ours {
+    /// The strings and numbers of the reply to a line, with blanks between them.
+    pub(crate) fn ask(&mut self, text: &str) -> String {
+        Reply::read(&mut &self.run(&super::line(text), Resp::Two)[..])
+            .texts()
+            .join(" ")
+    }
+
     /// Removes what has expired or is gone in the databases from 1 on. Returns whether there was anything.
     pub(crate) fn sweep_databases(&mut self) -> bool {
         let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
@@ -143,6 +149,15 @@ impl Ours {
         let changes = txn.into_batch().changes;
         self.rows.change(changes);
         true
+    }
+
+    /// The total size of all rows.
+    pub(crate) fn bytes(&self) -> usize {
+        self.rows
+            .0
+            .iter()
+            .map(|(key, value)| key.len() + value.len())
+            .sum()
     }
 
     /// The rows that there are, by their first byte.

@@ -92,7 +92,7 @@ pub(crate) fn generate(rng: &mut Rng) -> Vec<Bytes> {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn sets_are_those_of_redis() {
     compare(3, CASES, generate);
 }

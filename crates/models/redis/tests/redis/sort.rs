@@ -166,7 +166,7 @@ pub(super) fn generate(rng: &mut Rng) -> Vec<Bytes> {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn sorting_is_that_of_redis() {
     compare(11, CASES, generate);
 }

@@ -198,7 +198,7 @@ pub(crate) fn generate(rng: &mut Rng) -> Vec<Bytes> {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn sorted_sets_are_those_of_redis() {
     compare(4, CASES, generate);
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_model_redis::commands::{self, StreamRead, dump};
-use quorate_proto::Resp;
+use quorate_proto::{CLUSTER_VERSION_MAX, Resp};
 use quorate_random::Rng;
 use quorate_testing::resp::Reply;
 
@@ -17,9 +17,9 @@ pub(crate) static CASES: std::sync::LazyLock<Vec<&str>> =
 /// The tests make entries idle for several times as long, so that it does not matter how long they take themselves.
 const TOLERANCE_MS: u64 = 3_600_000;
 
-/// Whether XINFO or XPENDING reply alike, but for times and the size of Redis's tree.
+/// Whether XINFO, XPENDING or XREADGROUP reply alike, but for times and the size of Redis's tree.
 pub(crate) fn are_alike(name: &str, mut ours: &[u8], mut theirs: &[u8]) -> bool {
-    let is_pending = name == "xpending";
+    let is_pending = name == "xpending" || name == "xreadgroup";
     (is_pending || name == "xinfo")
         && is_alike(&Reply::read(&mut ours), &Reply::read(&mut theirs), is_pending)
 }
@@ -38,8 +38,13 @@ fn is_alike(ours: &Reply, theirs: &Reply, is_pending: bool) -> bool {
             number(&ours[at]),
             number(&theirs[at]),
         );
-        let is_time = field == "idle" || is_pending && at == 2 || (1 << 40..1 << 42).contains(&theirs);
-        ours == theirs || field.starts_with("radix-tree") || is_time && ours.abs_diff(theirs) < TOLERANCE_MS
+        let is_time = field == "idle"
+            || field == "inactive"
+            || is_pending && at == 2
+            || (1 << 40..1 << 42).contains(&theirs);
+        ours == theirs
+            || field.starts_with("radix-tree")
+            || is_time && ours.min(theirs) >= 0 && ours.abs_diff(theirs) < TOLERANCE_MS
     };
     our_header == header && (0..theirs.len()).all(is_alike_at)
 }
@@ -138,19 +143,19 @@ fn generate(rng: &mut Rng, now: u64) -> String {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn streams_are_those_of_redis() {
     compare(19, &CASES, generator());
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn their_events_are_those_of_redis() {
     super::events::compare_family(&CASES, generator(), 't');
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn small_entries_are_trimmed_roughly_as_in_redis() {
     let mut beside = Beside::new(Resp::Two);
     for number in 1..=1050 {
@@ -182,7 +187,7 @@ fn restore(key: &str, payload: Bytes) -> Vec<Bytes> {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn each_side_restores_what_the_other_has_dumped() {
     let mut beside = Beside::new(Resp::Two);
     // Redis then checks all of a payload.
@@ -203,15 +208,57 @@ fn each_side_restores_what_the_other_has_dumped() {
         for _ in 0..round * 3 {
             beside.run(&generate(&mut rng));
         }
-        let before = beside.ours.run(&whole, Resp::Two);
+        // DUMP has no place for the active times of consumers.
+        let lasting = |ours: &mut Ours| {
+            let texts = Reply::read(&mut &ours.run(&whole, Resp::Two)[..]).texts();
+            Vec::from_iter(
+                texts
+                    .windows(2)
+                    .filter(|pair| pair[0] != "active-time")
+                    .map(|pair| pair[1].clone()),
+            )
+        };
+        let before = lasting(&mut beside.ours);
         let ours = payload(&beside.ours.run(&dump, Resp::Two)).unwrap();
         assert_eq!(beside.ours.run(&restore("{k}0", ours), Resp::Two), b"+OK\r\n");
-        assert!(beside.ours.run(&whole, Resp::Two) == before);
+        assert!(lasting(&mut beside.ours) == before);
     }
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
+fn what_redis_8_adds_to_a_stream_is_restored() {
+    let mut beside = Beside::new(Resp::Two);
+    for case in [
+        "xadd s 9000000000000 f v",
+        "xcfgset s idmp-maxsize 7",
+        "xadd s idmp p a * f v",
+        "xadd s idmp q b * f v",
+        "xgroup create s g 0",
+        "xreadgroup group g c streams s >",
+        "xreadgroup group g idle streams s >",
+        "xnack s g fail ids 2 9000000000000-2 9000000000000-0",
+    ] {
+        beside.run(&line(case));
+    }
+    let [theirs, ours] = [
+        beside.redis.run(&line("dump s")),
+        beside.ours.run(&line("dump s"), Resp::Two),
+    ];
+    for dumped in [theirs, ours] {
+        beside.run(&restore("t", payload(&dumped).unwrap()));
+        for case in [
+            "xinfo stream t full",
+            "xadd t idmp q b * f v",
+            "xreadgroup group g d count 1 claim 10000000 streams t >",
+        ] {
+            beside.run(&line(case));
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
 fn a_stream_of_redis_6_is_restored() {
     let mut beside = Beside::new(Resp::Two);
     let node =
@@ -274,6 +321,8 @@ fn the_server_is_told_what_a_read_waits_for() {
             block_ms,
             first_key,
             keys,
+            claim_ms: None,
+            notes_consumer: false,
         })
     };
     for (text, expected) in [
@@ -294,6 +343,13 @@ fn the_server_is_told_what_a_read_waits_for() {
     ] {
         assert_eq!(commands::stream_read(&line(text)), expected, "{text}");
     }
+    let mut marked = line("xreadgroup group g c claim 9 block 7 streams a >");
+    commands::correct(&mut marked, CLUSTER_VERSION_MAX);
+    let claiming = commands::stream_read(&marked).unwrap();
+    assert_eq!(
+        (claiming.first_key, claiming.claim_ms, claiming.notes_consumer),
+        (9, Some(9), true)
+    );
     let mut ours = Ours::default();
     for case in ["xadd s 5-1 f v", "xdel s 5-1", "set text v"] {
         ours.run(&line(case), Resp::Two);

@@ -106,7 +106,7 @@ pub(crate) fn generate(rng: &mut Rng) -> Vec<Bytes> {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn strings_are_those_of_redis() {
     compare(5, CASES, generate);
 }

@@ -28,7 +28,7 @@ fn expect_delivered(scene: &Scene, nodes: &[usize], expected: &[&str]) {
             Publication::Message { payload, .. } => payload.escape_ascii().to_string(),
             Publication::Read { .. } => unreachable!("no client tracks keys"),
             Publication::Overdue(_) => unreachable!("the store keeps it to itself"),
-            Publication::KeyEvent { event, key, .. } => {
+            Publication::KeyEvent { event, key, .. } | Publication::FieldEvent { event, key, .. } => {
                 format!("{} {}", event.escape_ascii(), key.escape_ascii())
             }
         };

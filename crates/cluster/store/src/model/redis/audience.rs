@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_model_redis::{DATABASES, glob_match};
-use quorate_proto::{Publication, Topic, TopicKind};
+use quorate_proto::{KeyEvents, Publication, Topic, TopicKind};
 use quorate_storage::StoreId;
 
 /// The subscribers that the connected stores have reported, and this store's own.
@@ -80,13 +80,13 @@ impl Audience {
                     ..
                 } => on_channel(TopicKind::Sharded, channel),
                 Publication::Message { channel, .. } => on_channel(TopicKind::Channel, channel),
-                Publication::KeyEvent { database, event, key } => {
-                    // Some clients count databases from the cluster's second one.
-                    for shown in [*database, database.checked_sub(1).unwrap_or(DATABASES - 1)] {
-                        for (prefix, name) in [("keyspace", key), ("keyevent", event)] {
-                            let mut channel = format!("__{prefix}@{shown}__:").into_bytes();
-                            channel.extend_from_slice(name);
-                            on_channel(TopicKind::Channel, &channel);
+                Publication::KeyEvent { .. } | Publication::FieldEvent { .. } => {
+                    // The subscribers' nodes may know a newer setting, so all channels count.
+                    for notification in publication.notifications(KeyEvents(u16::MAX)) {
+                        // Some clients count databases from the cluster's second one.
+                        let database = notification.database;
+                        for shown in [database, database.checked_sub(1).unwrap_or(DATABASES - 1)] {
+                            on_channel(TopicKind::Channel, &notification.channel(shown));
                         }
                     }
                 }

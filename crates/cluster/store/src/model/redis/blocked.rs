@@ -8,7 +8,7 @@
 //! Codes such as W3 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
-use quorate_model_redis::commands::{self, LAST_IDS};
+use quorate_model_redis::commands::{self, LAST_IDS, StreamRead};
 use quorate_proto::{
     Answer, CommandError, ForwardBody, Op, Query, Reply, ReplyWriter, Run, Session, Token, UnknownReason,
     Wait,
@@ -102,14 +102,14 @@ impl Blocked {
             stage: Stage::Waiting,
         };
         let has_last_ids = blocked.ids().iter().any(|id| id == "$");
-        let step = blocked.go(
-            if has_last_ids {
-                Stage::Resolving
-            } else {
-                Stage::Waiting
-            },
-            now_us,
-        );
+        let stage = if has_last_ids {
+            Stage::Resolving
+        } else if blocked.stream_read().is_some_and(|read| read.notes_consumer) {
+            Stage::Taking
+        } else {
+            Stage::Waiting
+        };
+        let step = blocked.go(stage, now_us);
         (blocked, step)
     }
 
@@ -219,9 +219,22 @@ impl Blocked {
                 .wait
                 .session
                 .filter(|_| matches!(body, ForwardBody::Write(_))),
-            timeout_ms: (stage == Stage::Waiting).then(|| hold_timeout_ms(self.until_us, now_us)),
+            timeout_ms: (stage == Stage::Waiting)
+                .then(|| hold_timeout_ms(self.wait_until_us(now_us), now_us)),
             body,
         }
+    }
+
+    /// When the next wait ends. A pending entry becomes idle without any change to its key, so an XREADGROUP with CLAIM
+    /// waits in short periods, each of which begins with a dry run.
+    fn wait_until_us(&self, now_us: u64) -> u64 {
+        let claim_ms = self.stream_read().and_then(|read| read.claim_ms);
+        let period_us = claim_ms.map_or(u64::MAX, |idle_ms| (idle_ms / 10).clamp(50, 1000) * 1000);
+        self.until_us.min(now_us.saturating_add(period_us))
+    }
+
+    fn stream_read(&self) -> Option<StreamRead> {
+        commands::stream_read(self.wait.run.commands.first()?)
     }
 
     fn writes(&self) -> bool {

@@ -313,7 +313,11 @@ impl ClientSession {
         let is_anywhere = run.keys.is_empty()
             && matches!(
                 commands::feature_of(&run),
-                Feature::Queues | Feature::Functions | Feature::CrossShard
+                Feature::Queues
+                    | Feature::Functions
+                    | Feature::CrossShard
+                    | Feature::Corrections
+                    | Feature::Redis8Behavior
             );
         if is_anywhere {
             run.keys.push(Bytes::new());
@@ -342,8 +346,8 @@ impl ClientSession {
         };
         for command in all {
             let mut args = command.args;
-            if ctx.node.knows(Feature::Corrections) && !command.keys.is_empty() {
-                commands::correct(&mut args);
+            if !command.keys.is_empty() || ctx.node.knows(Feature::Redis8Behavior) {
+                commands::correct(&mut args, ctx.node.cluster_version);
             }
             run.keys.extend(command.keys);
             self.routing.numbering.translate(&mut args);

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use quorate_acl::{Denial, Login, Table};
 use quorate_model_redis::scripts::{ScriptCall, Shard};
 use quorate_model_redis::{KEY_BYTES_MAX, commands, slot_of};
-use quorate_proto::{RedisVersion, Reply, Token};
+use quorate_proto::{Feature, RedisVersion, Reply, Token};
 
 use crate::command_stats::Counter;
 use crate::commands::permissions::{self, Refused};
@@ -132,9 +132,12 @@ impl Caller {
             }
             _ => {
                 commands::dump::name_restore(&mut words);
-                // Some commands have a corrected variant, which replicas of older releases do not know. It is safe in
-                // every cluster version here, since only a script's effects reach the log.
-                commands::correct(&mut words);
+                // Some commands have a corrected variant, which replicas of older releases do not know. The first
+                // corrections store nothing new, so they are safe in every cluster version: only effects reach the log.
+                commands::correct(
+                    &mut words,
+                    shard.cluster_version().max(Feature::Corrections.since()),
+                );
                 shard.call(words)
             }
         }

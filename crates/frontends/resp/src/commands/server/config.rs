@@ -137,8 +137,13 @@ fn set(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) ->
     if args.len() == 4 && args.is(2, "notify-keyspace-events") && ctx.node.has_queues() {
         let events = KeyEvents::parse(args.get(3)).ok_or(Failure::Fixed(
             "ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events') - Invalid event class character. \
-             Use 'Ag$lshzxeKEtmdn'.",
+             Use 'Ag$lshzxeKEtdnaST'.",
         ))?;
+        if !ctx.node.knows(events.feature()) {
+            return Err(Failure::Fixed(
+                "ERR the event classes S and T need version 13 of the cluster; upgrade all nodes",
+            ));
+        }
         session.set_key_events(events);
         return Ok(());
     }

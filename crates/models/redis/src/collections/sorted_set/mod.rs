@@ -296,7 +296,7 @@ impl SortedSet {
             return ranks.by_score(order, min, max);
         }
         if let (Some(rows), Some(legacy)) = (self.members.rows(), &self.legacy) {
-            let is_exact = keys.is_corrected || self.has_tree();
+            let is_exact = keys.is_corrected() || self.has_tree();
             let left = legacy.named(rows, keys, &legacy::of_scores(min, max), order, is_exact);
             let moved = Ranks {
                 tree: self.tree,
@@ -341,7 +341,7 @@ impl SortedSet {
         };
         let (names, is_exact) = (
             legacy::near(score, member, order),
-            keys.is_corrected || self.has_tree(),
+            keys.is_corrected() || self.has_tree(),
         );
         Ok(merge(
             legacy.named(rows, keys, &names, order, is_exact),

@@ -22,6 +22,15 @@ impl Decoder {
         self.0.try_get_u128().map(Id).map_err(|_| damaged())
     }
 
+    /// Reads a name that may be [absent](NO_NAME).
+    pub(super) fn optional_name(&mut self) -> Result<Option<Bytes>, EngineError> {
+        if self.0.starts_with(&NO_NAME) {
+            self.0.advance(NO_NAME.len());
+            return Ok(None);
+        }
+        self.name().map(Some)
+    }
+
     /// Reads what [`counted`] makes.
     pub(super) fn name(&mut self) -> Result<Bytes, EngineError> {
         let length = usize::from(self.0.try_get_u16().map_err(|_| damaged())?);
@@ -43,8 +52,14 @@ pub(super) fn damaged() -> EngineError {
 
 /// The longest name of a group or a consumer. Each pending entry repeats both.
 pub(crate) const NAME_BYTES_MAX: usize = 256;
+/// Stands in place of a name. No name is that long.
+pub(super) const NO_NAME: [u8; 2] = [255; 2];
 pub(super) const ENTRY: u8 = b'e';
 pub(super) const GROUP: u8 = b'g';
 pub(super) const CONSUMER: u8 = b'k';
+pub(super) const BY_TIME: u8 = b'l';
+pub(super) const BY_PRODUCER: u8 = b'm';
+pub(super) const BY_MESSAGE: u8 = b'n';
+pub(super) const BY_AGE: u8 = b'o';
 pub(super) const PENDING: u8 = b'p';
 pub(super) const OWNED: u8 = b'q';

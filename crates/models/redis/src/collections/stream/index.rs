@@ -1,13 +1,15 @@
 //! The index of a large stream, which keeps reads away from tombstones.
 //!
 //! Each queue remembers a few gaps itself. One tree here holds the remaining gaps of all queues; it stays
-//! empty while entries are removed in about the order in which they were added. A second tree lists the rows
-//! of groups and consumers, which come and go in any order.
+//! empty while entries are removed in about the order in which they were added. A second tree lists the other rows
+//! that are scanned, such as those of groups and consumers, which come and go in any order.
 
 use bytes::{Buf as _, Bytes};
 use quorate_storage::engine::{EngineError, Pair};
 
-use super::codec::{CONSUMER, Decoder, GROUP, OWNED, counted, damaged};
+use super::codec::{
+    BY_AGE, BY_MESSAGE, BY_PRODUCER, BY_TIME, CONSUMER, Decoder, GROUP, OWNED, counted, damaged,
+};
 use super::gap::{Gap, Mark};
 use crate::collections::common::COPIED_BYTES_MAX;
 use crate::collections::{ROWS_SWEPT, Rows, Tree};
@@ -63,6 +65,9 @@ impl Index {
                 self.names.insert(rows, keys, name, b"")?;
                 continue;
             }
+            if name[0] == BY_MESSAGE {
+                continue;
+            }
             let (mark, _) = Mark::of_row(name, value.clone())?;
             let queue = &name[..name.len() - size_of_val(&mark.id)];
             if let Some((other, before)) = previous.replace((queue, mark))
@@ -76,7 +81,10 @@ impl Index {
     }
 }
 
-/// Whether this is the name of a group's or a consumer's row.
+/// Whether a row of this name is found through [`Index::names`].
 pub(super) fn is_listed(name: &[u8]) -> bool {
-    matches!(name.first(), Some(&(GROUP | CONSUMER)))
+    matches!(
+        name.first(),
+        Some(&(GROUP | CONSUMER | BY_TIME | BY_PRODUCER | BY_AGE))
+    )
 }

@@ -5,7 +5,9 @@
 //! ```text
 //! 'e' id                                   ->  fields and values
 //! 'g' group                                ->  its last delivered id and counters
-//! 'k' counted group, consumer              ->  when it was seen
+//! 'k' counted group, consumer              ->  when it was seen, and when it last got an entry
+//! 'l' counted group, time, id              ->  (a pending entry, to be found by the time of its delivery)
+//! 'm' 'n' 'o'                              ->  what producers have added lately: see `idempotence`
 //! 'p' counted group, id                    ->  a delivery that is not acknowledged
 //! 'q' counted group, counted consumer, id  ->  (the same, to be found by its consumer)
 //! 254 number                               ->  a page of the index
@@ -15,7 +17,9 @@ mod codec;
 mod gap;
 mod groups;
 mod id;
+mod idempotence;
 mod index;
+mod pending;
 mod pieces;
 mod queue;
 mod table;
@@ -36,8 +40,10 @@ use crate::layout::{Kind, slot_of};
 use crate::txn::Order;
 
 pub(crate) use codec::NAME_BYTES_MAX;
-pub(crate) use groups::{Consumer, Delivery, Group};
+pub(crate) use groups::{Consumer, Group};
 pub(crate) use id::Id;
+pub(crate) use idempotence::{Idempotence, Message};
+pub(crate) use pending::Delivery;
 pub use pieces::Piece;
 
 /// A stream's counters, which also cover entries that are gone.
@@ -73,6 +79,7 @@ pub(crate) struct Stream {
     pub(crate) history: History,
     group_count: u64,
     pub(crate) entries: Queue,
+    pub(crate) idempotence: Idempotence,
 }
 
 impl Default for Stream {
@@ -82,6 +89,7 @@ impl Default for Stream {
             history: History::default(),
             group_count: 0,
             entries: Queue::new(vec![ENTRY]),
+            idempotence: Idempotence::default(),
         }
     }
 }
@@ -96,7 +104,12 @@ impl Collection for Stream {
             table,
             history: History::decode(&mut head)?,
             group_count: head.number()?,
-            entries: Queue::decode(vec![ENTRY], head)?,
+            entries: Queue::decode(vec![ENTRY], &mut head)?,
+            idempotence: if head.0.is_empty() {
+                Idempotence::default()
+            } else {
+                Idempotence::decode(&mut head)?
+            },
         })
     }
 
@@ -104,6 +117,9 @@ impl Collection for Stream {
         let mut head = self.history.encode();
         head.extend_from_slice(&self.group_count.to_le_bytes());
         self.entries.encode(&mut head);
+        if self.idempotence != Idempotence::default() {
+            self.idempotence.encode(&mut head);
+        }
         self.table.encode(&head, out);
     }
 
@@ -210,6 +226,29 @@ impl Stream {
         } = self.history;
         added == self.entries.len().cast_signed()
             || deleted_id <= id && self.entries.first().is_some_and(|first| first <= id)
+    }
+
+    /// Whether a group that has read up to this id can count on by one for each entry, by the rule of Redis 8.
+    pub(crate) fn is_unbroken_from(&self, id: Id) -> bool {
+        let deleted_id = self.history.deleted_id;
+        (deleted_id == Id::ZERO || deleted_id < id) && self.entries.first() <= Some(id)
+    }
+
+    /// How many entries a group has yet to read, if that is known without counting, by the rules of Redis 8.
+    pub(crate) fn lag_of(&self, group: &Group) -> Option<i64> {
+        let History {
+            deleted_id, added, ..
+        } = self.history;
+        let Some(first) = self.entries.first().filter(|_| added != 0) else {
+            return Some(0);
+        };
+        if group.last_id < first && deleted_id < first {
+            return Some(self.entries.len().cast_signed());
+        }
+        let read = group
+            .read
+            .filter(|_| deleted_id == Id::ZERO || deleted_id < group.last_id);
+        Some(added.wrapping_sub(read.or_else(|| self.added_through(group.last_id))?))
     }
 
     /// How many entries were added up to this id, if that is known without counting.

@@ -5,12 +5,17 @@ use bytes::Bytes;
 use quorate_proto::decode_elements;
 use quorate_storage::engine::{EngineError, Pairs};
 
-use super::codec::{CONSUMER, Decoder, ENTRY, GROUP, PENDING, counted, damaged};
-use super::{Consumer, Delivery, Group, History, Id, Stream};
+use super::codec::{BY_AGE, CONSUMER, Decoder, ENTRY, GROUP, PENDING, counted, damaged};
+use super::{Consumer, Delivery, Group, History, Id, Idempotence, Message, Stream};
 use crate::collections::common::flattened;
 use crate::keys::Keys;
 
 const HISTORY: u8 = b'a';
+// Pieces that need the behavior of Redis 8 begin with a capital letter, by which a node can tell that without decoding them.
+const IDEMPOTENCE: u8 = b'I';
+const ACTIVE_CONSUMER: u8 = b'K';
+const MESSAGE: u8 = b'O';
+const RELEASED: u8 = b'P';
 
 /// A piece of a stream. Pieces come in the order of these variants, except that a consumer or a pending entry
 /// need only follow the group and consumer that it names.
@@ -18,6 +23,7 @@ const HISTORY: u8 = b'a';
 #[allow(missing_docs, reason = "docs/internals/formats-backup.md lists them")]
 pub enum Piece {
     History(History),
+    Idempotence(Idempotence),
     /// An entry with its encoded fields and values.
     Entry(Id, Bytes),
     Group {
@@ -29,7 +35,10 @@ pub enum Piece {
         group: Bytes,
         name: Bytes,
         seen_ms: u64,
+        active_ms: Option<u64>,
     },
+    /// A message that an idempotent producer has added, with the id of its entry.
+    Message(Id, Message),
     Pending {
         group: Bytes,
         id: Id,
@@ -46,15 +55,37 @@ impl Piece {
                 let read = read.unwrap_or(-1).to_le_bytes();
                 [&[GROUP], &counted(name)[..], &last_id.bytes(), &read].concat()
             }
-            Self::Consumer { group, name, seen_ms } => [
-                &[CONSUMER],
-                &counted(group)[..],
-                &counted(name),
-                &seen_ms.to_le_bytes(),
-            ]
-            .concat(),
+            Self::Idempotence(idempotence) => {
+                let mut bytes = vec![IDEMPOTENCE];
+                idempotence.encode(&mut bytes);
+                bytes
+            }
+            Self::Consumer {
+                group,
+                name,
+                seen_ms,
+                active_ms,
+            } => {
+                let rest = [&counted(group)[..], &counted(name), &seen_ms.to_le_bytes()].concat();
+                if *active_ms == Some(*seen_ms) {
+                    [&[CONSUMER], &rest[..]].concat()
+                } else {
+                    [
+                        &[ACTIVE_CONSUMER],
+                        &rest[..],
+                        &active_ms.unwrap_or(u64::MAX).to_le_bytes(),
+                    ]
+                    .concat()
+                }
+            }
+            Self::Message(id, message) => [&[MESSAGE], &message.by_age(*id)[1..]].concat(),
             Self::Pending { group, id, delivery } => {
-                [&[PENDING], &counted(group)[..], &id.bytes(), &delivery.encode()].concat()
+                let kind = if delivery.consumer.is_some() {
+                    PENDING
+                } else {
+                    RELEASED
+                };
+                [&[kind], &counted(group)[..], &id.bytes(), &delivery.encode()].concat()
             }
         };
         bytes.into()
@@ -84,16 +115,29 @@ impl Piece {
                 last_id: from.id()?,
                 read: Group::known(from.signed()?),
             },
-            CONSUMER => Self::Consumer {
-                group: from.name()?,
-                name: from.name()?,
-                seen_ms: from.number()?,
-            },
-            PENDING => Self::Pending {
-                group: from.name()?,
-                id: from.id()?,
-                delivery: Delivery::decode(from)?,
-            },
+            IDEMPOTENCE => Self::Idempotence(Idempotence::decode(from)?),
+            CONSUMER | ACTIVE_CONSUMER => {
+                let (group, name, seen_ms) = (from.name()?, from.name()?, from.number()?);
+                let active_ms = if kind == CONSUMER {
+                    Some(seen_ms)
+                } else {
+                    Consumer::active(from.number()?)
+                };
+                Self::Consumer {
+                    group,
+                    name,
+                    seen_ms,
+                    active_ms,
+                }
+            }
+            MESSAGE => Message::decode(from).map(|(id, message)| Self::Message(id, message))?,
+            PENDING | RELEASED => {
+                let (group, id, delivery) = (from.name()?, from.id()?, Delivery::decode(from)?);
+                if delivery.consumer.is_some() != (kind == PENDING) {
+                    return Err(damaged());
+                }
+                Self::Pending { group, id, delivery }
+            }
             _ => return Err(damaged()),
         })
     }
@@ -107,9 +151,22 @@ impl Piece {
             return Ok(Self::Group { name, last_id, read });
         }
         if name[0] == CONSUMER {
-            let (group, seen_ms) = (rest.name()?, row.number()?);
-            let name = rest.0;
-            return Ok(Self::Consumer { group, name, seen_ms });
+            let group = rest.name()?;
+            let Consumer {
+                name,
+                seen_ms,
+                active_ms,
+                ..
+            } = Consumer::decode(&group, rest.0, row.0)?;
+            return Ok(Self::Consumer {
+                group,
+                name,
+                seen_ms,
+                active_ms,
+            });
+        }
+        if name[0] == BY_AGE {
+            return Self::take(MESSAGE, &mut rest);
         }
         // All other rows belong to queues, and their values begin with an ordinal.
         row.number()?;
@@ -135,15 +192,31 @@ impl Stream {
         let history = from
             .is_empty()
             .then(|| Ok((Bytes::new(), Piece::History(self.history))));
+        let idempotence =
+            (from <= &[IDEMPOTENCE][..] && self.idempotence != Idempotence::default()).then(|| {
+                Ok((
+                    Bytes::from_static(&[IDEMPOTENCE]),
+                    Piece::Idempotence(self.idempotence),
+                ))
+            });
+        let has_messages = self.idempotence.producers > 0;
         let (from, end) = (Bytes::copy_from_slice(from), &[CONSUMER + 1][..]);
-        let rows: Pairs<'k> = Box::new([ENTRY, GROUP, PENDING].into_iter().flat_map(
-            move |kind| match kind {
-                ENTRY => self.entries.pairs_from(&self.table, keys, &from),
-                GROUP => self.table.list(keys, (&from[..]).clamp(&[GROUP], end), end),
-                _ => self.pending_from(keys, from.clone()),
-            },
-        ));
-        history.into_iter().chain(rows.map(|row| {
+        let rows: Pairs<'k> =
+            Box::new(
+                [ENTRY, GROUP, BY_AGE, PENDING]
+                    .into_iter()
+                    .flat_map(move |kind| match kind {
+                        ENTRY => self.entries.pairs_from(&self.table, keys, &from),
+                        GROUP => self.table.list(keys, (&from[..]).clamp(&[GROUP], end), end),
+                        BY_AGE if has_messages => {
+                            let end = &[BY_AGE + 1][..];
+                            self.table.list(keys, (&from[..]).clamp(&[BY_AGE], end), end)
+                        }
+                        BY_AGE => Box::new(std::iter::empty()),
+                        _ => self.pending_from(keys, from.clone()),
+                    }),
+            );
+        history.into_iter().chain(idempotence).chain(rows.map(|row| {
             let (name, row) = row?;
             Piece::of_row(&name, row).map(|piece| (name, piece))
         }))
@@ -172,14 +245,26 @@ impl Stream {
             Piece::Group { name, last_id, read } if self.group(keys, &name)?.is_none() => {
                 self.save_group(keys, Group::new(name, last_id, read))?;
             }
-            Piece::Consumer { group, name, seen_ms } => {
+            Piece::Idempotence(idempotence) if idempotence.is_valid() && self.idempotence.producers == 0 => {
+                self.idempotence = Idempotence {
+                    producers: 0,
+                    ..idempotence
+                };
+            }
+            Piece::Message(id, message) => self.remember(keys, message, id)?,
+            Piece::Consumer {
+                group,
+                name,
+                seen_ms,
+                active_ms,
+            } => {
                 let Some(mut group) = self.group(keys, &group)? else {
                     return Ok(false);
                 };
                 if self.consumer(keys, &group, &name)?.is_some() {
                     return Ok(false);
                 }
-                let consumer = Consumer::new(&group, name, seen_ms);
+                let consumer = Consumer::new(&group, name, seen_ms, active_ms);
                 self.save_consumer(keys, &mut group, consumer)?;
                 self.save_group(keys, group)?;
             }
@@ -187,17 +272,19 @@ impl Stream {
                 let Some(mut group) = self.group(keys, &group)? else {
                     return Ok(false);
                 };
-                let consumer = self.consumer(keys, &group, &delivery.consumer)?;
-                let (Some(mut consumer), None) = (consumer, self.delivery(keys, &group, id)?) else {
+                if self.delivery(keys, &group, id)?.is_some() {
                     return Ok(false);
-                };
-                self.deliver(
-                    keys,
-                    (&mut group, &mut consumer),
-                    id,
-                    (delivery.at_ms, delivery.count),
-                )?;
-                self.save_consumer(keys, &mut group, consumer)?;
+                }
+                let state = (delivery.at_ms, delivery.count);
+                if let Some(name) = &delivery.consumer {
+                    let Some(mut consumer) = self.consumer(keys, &group, name)? else {
+                        return Ok(false);
+                    };
+                    self.deliver(keys, (&mut group, &mut consumer), id, state)?;
+                    self.save_consumer(keys, &mut group, consumer)?;
+                } else {
+                    self.release(keys, &mut group, id, state)?;
+                }
                 self.save_group(keys, group)?;
             }
             _ => return Ok(false),

@@ -18,6 +18,8 @@ use crate::keys::Keys;
 use crate::txn::Order;
 
 const GAPS_MAX: usize = 4;
+/// The size of an encoded gap.
+const GAP_BYTES: usize = 48;
 /// Reading this many rows costs about as much as a seek.
 const NEAR_ROWS: usize = 16;
 
@@ -53,19 +55,19 @@ impl Queue {
         }
     }
 
-    /// Reads what [`Queue::encode`] writes, which must be the end of a row.
-    pub(super) fn decode(prefix: Vec<u8>, mut from: Decoder) -> Result<Self, EngineError> {
+    /// Reads what [`Queue::encode`] writes. What follows it in the row must be shorter than a gap.
+    pub(super) fn decode(prefix: Vec<u8>, from: &mut Decoder) -> Result<Self, EngineError> {
         let mut queue = Self {
             prefix,
             count: from.number()?,
             bytes: from.number()?,
             inserted: from.number()?,
-            first: Mark::decode(&mut from)?,
-            last: Mark::decode(&mut from)?,
+            first: Mark::decode(from)?,
+            last: Mark::decode(from)?,
             gaps: Vec::new(),
         };
-        while !from.0.is_empty() {
-            queue.gaps.push(Gap::decode(&mut from)?);
+        while from.0.len() >= GAP_BYTES {
+            queue.gaps.push(Gap::decode(from)?);
         }
         Ok(queue)
     }

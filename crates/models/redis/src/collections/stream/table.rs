@@ -9,7 +9,7 @@ use quorate_proto::{decode_pairs, encode_pair};
 use quorate_storage::engine::{EngineError, Pairs};
 
 use super::Id;
-use super::codec::{Decoder, damaged};
+use super::codec::{CONSUMER, Decoder, GROUP, damaged};
 use super::gap::Gap;
 use super::index::{Index, is_listed};
 use crate::collections::common::{SMALL_BYTES_MAX, SMALL_ELEMENTS_MAX, begin_small, flattened};
@@ -188,9 +188,14 @@ impl Table {
         Box::new(own.map(|pair| Gap::decode(&mut Decoder(pair?.1))))
     }
 
-    /// As [`Table::range`] in ascending order, for the rows of groups and consumers.
+    /// The index, if it is complete.
+    fn whole_index(&self) -> Option<(&Rows, &Index)> {
+        self.index().filter(|_| !self.is_old())
+    }
+
+    /// As [`Table::range`] in ascending order, for [listed](is_listed) rows.
     pub(super) fn list<'k>(&'k self, keys: &'k Keys<'_, '_>, start: &[u8], end: &[u8]) -> Pairs<'k> {
-        let Some((rows, index)) = self.index().filter(|_| !self.is_old()) else {
+        let Some((rows, index)) = self.whole_index() else {
             return self.range(keys, start, end, Order::Ascending);
         };
         let rank = |name: &[u8]| index.names.rank(rows, keys, name);
@@ -198,9 +203,25 @@ impl Table {
         let names = ranks.map(|ranks| index.names.range(rows, keys, ranks, Order::Ascending));
         Box::new(flattened(names).map(move |pair| {
             let (name, _) = pair?;
+            // Only groups and consumers have values.
+            if !matches!(name[0], GROUP | CONSUMER) {
+                return Ok((name, Bytes::new()));
+            }
             let row = rows.get(keys, &name)?.ok_or_else(damaged)?;
             Ok((name, row))
         }))
+    }
+
+    /// How many rows [`Table::list`] would return.
+    pub(super) fn count(&self, keys: &Keys<'_, '_>, start: &[u8], end: &[u8]) -> Result<u64, EngineError> {
+        match self.whole_index() {
+            Some((rows, index)) => {
+                Ok(index.names.rank(rows, keys, end)? - index.names.rank(rows, keys, start)?)
+            }
+            None => self
+                .list(keys, start, end)
+                .try_fold(0, |count, row| row.map(|_| count + 1)),
+        }
     }
 
     /// The rows in `[start, end)`. `end` must not be less than `start`.

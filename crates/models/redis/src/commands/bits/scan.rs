@@ -14,12 +14,14 @@ commands! {
     /// Count set bits in a string
     "bitcount" "key [index(start:int end:int [index_unit(BYTE | BIT)@7.0.0])]" => count {
         arity: -2, flags: "readonly", keys: &[key(1, "RO access")],
+        corrections: &[Redis8Behavior],
         feature: Databases, since: "2.6.0", complexity: "O(N)",
     }
 
     /// Find first bit set or clear in a string
     "bitpos" "key bit:int [index(start:int [end_index(end:int [index_unit(BYTE | BIT)@7.0.0])])]" => position {
         arity: -3, flags: "readonly", keys: &[key(1, "RO access")],
+        corrections: &[Redis8Behavior],
         feature: Databases, since: "2.8.7", complexity: "O(N)",
     }
 }
@@ -109,7 +111,18 @@ fn pieces(range: Range<usize>) -> impl Iterator<Item = (Range<usize>, Range<usiz
 }
 
 fn count(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    // The other arguments are not checked if the key is missing.
+    // Redis 7.0 looks at the key first, and checks no more arguments than it needs.
+    if keys.follows_redis_8() {
+        match args.len() {
+            2 => {}
+            4 | 5 => args
+                .int(2)
+                .and(args.int(3))
+                .and(Unit::parse(*args, 4))
+                .map(drop)?,
+            _ => return Err(Failure::SYNTAX.into()),
+        }
+    }
     let Some(stored) = keys.string(args.get(1)?)? else {
         reply.int(0);
         return Ok(());
@@ -140,20 +153,30 @@ fn position(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
         1 => true,
         _ => return Err(Failure::new("ERR The bit argument must be 1 or 0.").into()),
     };
+    let bounds = || {
+        if args.len() > 6 && keys.follows_redis_8() {
+            return Err(Failure::SYNTAX);
+        }
+        let start = if args.len() > 3 { args.int(3)? } else { 0 };
+        let unit = Unit::parse(*args, 5)?;
+        let end = (args.len() > 4).then(|| args.int(4)).transpose()?;
+        (args.len() <= 6)
+            .then_some((start, end, unit))
+            .ok_or(Failure::SYNTAX)
+    };
+    let bounds = match bounds() {
+        // Redis 7.0 looks at the key first.
+        Err(failure) if keys.follows_redis_8() => return Err(failure.into()),
+        bounds => bounds,
+    };
     let Some(stored) = keys.string(args.get(1)?)? else {
         reply.int(if set { -1 } else { 0 });
         return Ok(());
     };
-    let start = if args.len() > 3 { args.int(3)? } else { 0 };
-    let unit = Unit::parse(*args, 5)?;
-    let has_end = args.len() > 4;
-    let end = if has_end { args.int(4)? } else { -1 };
-    if args.len() > 6 {
-        return Err(Failure::SYNTAX.into());
-    }
-    let range = unit.range(stored.string_len(), start, end);
+    let (start, end, unit) = bounds?;
+    let range = unit.range(stored.string_len(), start, end.unwrap_or(-1));
     // Without an end argument, the string counts as padded with zeros.
-    let otherwise = (!set && !has_end && !range.is_empty()).then_some(range.end);
+    let otherwise = (!set && end.is_none() && !range.is_empty()).then_some(range.end);
     for (bytes, bits) in pieces(range) {
         if let Some(at) = find(&keys.part(args.get(1)?, &stored, bytes.clone())?, bits, set) {
             reply.length((8 * bytes.start + at) as u64);

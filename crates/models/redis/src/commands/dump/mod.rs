@@ -13,7 +13,9 @@ mod packed;
 mod payload;
 mod reader;
 pub mod replay;
+mod restored_stream;
 mod stream;
+mod stream_reader;
 pub mod timed_hash;
 mod writer;
 
@@ -21,7 +23,7 @@ use bytes::Bytes;
 use quorate_proto::{Expiry, ReplyWriter};
 
 use self::cursor::Cursor;
-use self::payload::{BAD_FORMAT, VERSION, checked};
+use self::payload::{BAD_FORMAT, VERSION, checked, is_newer};
 use super::{Args, Done, Failure, Function, Stop, commands};
 use crate::collections::stream::Stream;
 use crate::collections::{Bulk, End, Hash, List, Members, Set, SortedSet};
@@ -30,9 +32,10 @@ use crate::layout::{Clock, Kind, Stored, slot_of};
 
 pub use checksum::extend as checksum;
 pub use cursor::Input;
-pub use payload::{put_length, put_string, seal};
+pub use payload::{REDIS_VERSION_MAX, VALKEY_VERSION, put_length, put_string, seal};
 pub use reader::{Reader, Value, kind_of};
 pub use stream::put_stream_node;
+pub use stream_reader::{StreamItem, StreamReader};
 pub use writer::{encoding_of, put_elements};
 
 commands! {
@@ -51,7 +54,10 @@ commands! {
     "restore" "key ttl:int serialized-value [REPLACE@3.0.0] [ABSTTL@5.0.0] [IDLETIME seconds:int@5.0.0] \
                [FREQ frequency:int@5.0.0]" => restore {
         arity: -4, flags: "write denyoom", acl: "keyspace dangerous", keys: &[key(1, "OW update")],
-        later_options: Some((FieldDeadlines, |args| args.count() > 3 && timed_hash::is_one(args.word(3)))),
+        later_options: &[
+            (FieldDeadlines, |args| args.count() > 3 && timed_hash::is_one(args.word(3))),
+            (Redis8Behavior, |args| args.count() > 3 && is_newer(args.word(3)) && !timed_hash::is_one(args.word(3))),
+        ],
         order: Announces,
         feature: Databases, since: "2.6.0",
         complexity: "O(1) to create the new key and additional O(N*M) to reconstruct the serialized value, where N \
@@ -71,12 +77,13 @@ commands! {
 /// the entries that older releases have logged.
 const RESTORE_STREAM: &str = "restore stream";
 
-/// Renames a RESTORE of a stream to its internal name, which clients cannot send. Leaves other commands
+/// Renames a RESTORE of a stream of Redis 7.0 or earlier to its internal name, which clients cannot send. Leaves other commands
 /// unchanged.
 pub fn name_restore(args: &mut [Bytes]) {
     if let [name, _, _, payload, ..] = args
         && name.eq_ignore_ascii_case(b"restore")
         && matches!(payload.first(), Some(&(stream::ENCODING | stream::OLD_ENCODING)))
+        && !is_newer(payload)
     {
         *name = Bytes::from_static(RESTORE_STREAM.as_bytes());
     }
@@ -154,15 +161,17 @@ fn restore(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
     let time_ms = check_range(args, 2, i64::MAX, "ERR Invalid TTL value, must be >= 0")?;
     // A few compressed bytes may hold many elements.
     keys.txn.charge(args.get(3)?.len() as u64 / 4)?;
-    let is_timed = keys.is_corrected && timed_hash::is_one(args.get(3)?);
-    let version_max = if is_timed { u16::MAX } else { VERSION };
+    let is_timed = keys.is_corrected() && timed_hash::is_one(args.get(3)?);
+    let is_newer = keys.follows_redis_8() && is_newer(args.get(3)?);
+    let is_newer_stream = is_newer && StreamReader::ENCODINGS.contains(&args.get(3)?[0]);
+    let version_max = if is_timed || is_newer { u16::MAX } else { VERSION };
     let payload = Cursor(checked(args.get(3)?, version_max)?);
-    let restored = if args.is(0, RESTORE_STREAM) {
-        Restored::Stream(Box::new(stream::read(keys, payload)?))
+    let restored = if args.is(0, RESTORE_STREAM) || is_newer_stream {
+        Restored::Stream(Box::new(restored_stream::read(keys, payload)?))
     } else if is_timed {
         Restored::Value(timed_hash::read_timed(payload)?.ok_or(BAD_FORMAT)?)
     } else {
-        Restored::Value(reader::read(payload)?.ok_or(BAD_FORMAT)?)
+        Restored::Value(reader::read(payload, is_newer)?.ok_or(BAD_FORMAT)?)
     };
     let expiry = match time_ms {
         0 => None,

@@ -5,10 +5,14 @@ use bytes::Bytes;
 use super::checksum;
 use crate::commands::{Done, Failure};
 
-/// The RDB version of Redis 7.0. DUMP writes it, and RESTORE accepts it and all earlier ones.
+/// The RDB version of Redis 7.0. DUMP writes it, so that older servers can restore the value.
 pub(super) const VERSION: u16 = 10;
-pub(super) const VERSION_BYTES: usize = 2;
-pub(super) const CHECKSUM_BYTES: usize = 8;
+/// The newest RDB version of Redis that is known: that of Redis 8.8.
+pub const REDIS_VERSION_MAX: u16 = 14;
+/// The RDB version of Valkey 9.0 and 9.1. Earlier ones have Redis's numbers.
+pub const VALKEY_VERSION: u16 = 80;
+const VERSION_BYTES: usize = 2;
+const CHECKSUM_BYTES: usize = 8;
 pub(super) const BAD_FORMAT: Failure = Failure::new("ERR Bad data format");
 
 /// Called with the output after each element. It may write the bytes out and clear the buffer.
@@ -21,6 +25,19 @@ pub fn seal(mut payload: Vec<u8>, version: u16) -> Vec<u8> {
     let checksum = checksum::of(&payload);
     payload.extend_from_slice(&checksum.to_le_bytes());
     payload
+}
+
+/// The type byte and the version of a payload, unverified.
+pub(super) fn encoding_and_version(payload: &[u8]) -> Option<(u8, u16)> {
+    let (value, [low, high, ..]) = payload.split_last_chunk::<{ VERSION_BYTES + CHECKSUM_BYTES }>()?;
+    Some((*value.first()?, u16::from_le_bytes([*low, *high])))
+}
+
+/// Whether a payload has a version that is known, and newer than that of Redis 7.0.
+pub(super) fn is_newer(payload: &[u8]) -> bool {
+    encoding_and_version(payload).is_some_and(|(_, version)| {
+        version > VERSION && version <= REDIS_VERSION_MAX || version == VALKEY_VERSION
+    })
 }
 
 /// Verifies the version and checksum of a payload, and returns its type and value.

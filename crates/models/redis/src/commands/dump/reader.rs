@@ -14,8 +14,8 @@ use crate::text::decimal;
 /// sent.
 const UNPACKED_BYTES_MAX: u64 = 4 * VALUE_BYTES_MAX;
 
-/// The last encoding of Redis 7.0. RESTORE must refuse later ones, because replicas of older versions do.
-const RESTORED_ENCODING_MAX: u8 = 18;
+/// The last of these encodings that Redis 7.0 has.
+const OLD_ENCODING_MAX: u8 = 18;
 
 /// A decoded value, or a part of a collection. Duplicate members are not detected here.
 #[derive(Clone, PartialEq, Debug)]
@@ -87,10 +87,13 @@ pub fn kind_of(encoding: u8) -> Option<Kind> {
 }
 
 /// Reads a type byte and a value for RESTORE. `None` if they are corrupt, or the value is an empty
-/// collection.
-pub(super) fn read(from: Cursor) -> Result<Option<Value>, Failure> {
+/// collection. Only a payload of a [newer](super::payload::is_newer) version may have an encoding that Redis 7.0 lacks.
+pub(super) fn read(from: Cursor, is_newer: bool) -> Result<Option<Value>, Failure> {
     read_with(from, |reader| {
-        let encoding = reader.from.byte().filter(|byte| *byte <= RESTORED_ENCODING_MAX)?;
+        let encoding = reader
+            .from
+            .byte()
+            .filter(|byte| is_newer || *byte <= OLD_ENCODING_MAX)?;
         // The number of pieces is untrusted, so nothing is allocated in advance.
         let mut value = Value::new(kind_of(encoding)?);
         for _ in 0..reader.pieces(encoding)? {
@@ -102,7 +105,7 @@ pub(super) fn read(from: Cursor) -> Result<Option<Value>, Failure> {
 
 pub(super) fn read_with(
     from: Cursor,
-    whole: fn(&mut Reader<Cursor>) -> Option<Value>,
+    whole: impl FnOnce(&mut Reader<Cursor>) -> Option<Value>,
 ) -> Result<Option<Value>, Failure> {
     let mut reader = Reader::new(from);
     let value = whole(&mut reader);
@@ -294,14 +297,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn restore_refuses_an_encoding_that_only_files_may_have() {
+    fn only_a_newer_payload_may_have_a_newer_encoding() {
         let set = Bytes::from_static(b"\x14\x09\x09\0\0\0\x01\0\x07\x01\xff");
-        let mut value = Value::new(Kind::Set);
-        Reader::new(Cursor(set.slice(1..)))
-            .piece(set[0], &mut value)
-            .unwrap();
-        assert_eq!(value, Value::Set(vec!["7".into()]));
-        assert_eq!(read(Cursor(set)), Ok(None));
+        assert_eq!(
+            read(Cursor(set.clone()), true),
+            Ok(Some(Value::Set(vec!["7".into()])))
+        );
+        assert_eq!(read(Cursor(set), false), Ok(None));
     }
 
     #[test]
@@ -318,7 +320,7 @@ mod tests {
         ]
         .concat();
         for payload in [list, [head, [0x80, 1].repeat(count), vec![255]].concat()] {
-            let failure = read(Cursor(payload.into())).err().unwrap();
+            let failure = read(Cursor(payload.into()), false).err().unwrap();
             assert_eq!(failure.text(), limits::RESTORED_TOO_MANY.text());
         }
     }

@@ -1,4 +1,4 @@
-//! Streams in the RDB format. The entries are stored in nodes: listpacks, each preceded by the base id that
+//! Writes streams in the RDB format. The entries are stored in nodes: listpacks, each preceded by the base id that
 //! its entries' ids are relative to.
 //!
 //! ```text
@@ -8,31 +8,24 @@
 //!
 //! The stream's counters follow the nodes, and then its groups.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use quorate_proto::decode_elements;
 
-use super::cursor::{Cursor, Input};
-use super::packed::{self, Listpack};
-use super::payload::{BAD_FORMAT, Drain, put_length, put_string};
-use super::reader::Reader;
-use crate::collections::stream::{Delivery, Group, History, Id, NAME_BYTES_MAX, Piece, Stream};
-use crate::commands::limits::{self, check_reply};
-use crate::commands::stream::fields_of;
+use super::packed::Listpack;
+use super::payload::{Drain, put_length, put_string};
+use crate::collections::stream::{Consumer, Group, Id, Stream};
+use crate::commands::limits::check_reply;
 use crate::commands::{Done, Stop};
 use crate::keys::Keys;
 use crate::layout::malformed;
-use crate::text::integer;
 use crate::txn::Order;
 
 /// The encoding of Redis 7.0, and that of Redis 5 and 6, which has fewer counters.
 pub(super) const ENCODING: u8 = 19;
 pub(super) const OLD_ENCODING: u8 = 15;
 
-const IS_DELETED: i64 = 1;
-/// The entry has the same field names as its node, and stores only values.
-const HAS_SAME_NAMES: i64 = 2;
+/// A flag of an entry: it has the same field names as its node, and stores only values.
+pub(super) const HAS_SAME_NAMES: i64 = 2;
 
 /// A node ends at this many entries or bytes.
 const NODE_ENTRIES: usize = 100;
@@ -96,7 +89,7 @@ fn put_id(out: &mut Vec<u8>, id: Id) {
     put_length(out, id.number());
 }
 
-/// Appends what [`Reader::stream_node`] reads.
+/// Appends what [`Reader::stream_node`](super::Reader::stream_node) reads.
 ///
 /// # Panics
 ///
@@ -142,186 +135,32 @@ fn put_group(
     put_id(out, group.last_id);
     put_length(out, group.read.unwrap_or(-1).cast_unsigned());
     put_length(out, group.pending.len());
+    // This encoding has no pending entries without a consumer, so they go to the one whose name is empty.
+    let mut released = Vec::new();
     for pending in stream.deliveries(keys, group, None, Id::ZERO..=Id::MAX) {
         let (id, delivery) = pending?;
         out.extend_from_slice(&id.bytes());
-        out.extend_from_slice(&delivery.at_ms.to_le_bytes());
+        if delivery.consumer.is_none() {
+            released.push(id);
+        }
+        out.extend_from_slice(&delivery.shown_ms().to_le_bytes());
         put_length(out, delivery.count);
         drain(out)?;
     }
-    put_length(out, group.consumer_count);
-    for consumer in stream.consumers(keys, group) {
+    let is_missing = !released.is_empty() && stream.consumer(keys, group, &Bytes::new())?.is_none();
+    let nameless = is_missing.then(|| Ok(Consumer::new(group, Bytes::new(), 0, None)));
+    put_length(out, group.consumer_count + u64::from(is_missing));
+    // The empty name comes first.
+    for consumer in nameless.into_iter().chain(stream.consumers(keys, group)) {
         let consumer = consumer?;
         put_string(out, &consumer.name);
         out.extend_from_slice(&consumer.seen_ms.to_le_bytes());
-        put_length(out, consumer.pending.len());
+        put_length(out, consumer.pending.len() + released.len() as u64);
+        out.extend(released.drain(..).flat_map(Id::bytes));
         for pending in stream.deliveries(keys, group, Some(&consumer), Id::ZERO..=Id::MAX) {
             out.extend_from_slice(&pending?.0.bytes());
         }
         drain(out)?;
     }
     Ok(())
-}
-
-impl<I: Input> Reader<I> {
-    /// Reads the entries of a stream's next node, each as its id and its alternating field names and values.
-    /// A skipped node yields no entries.
-    pub fn stream_node(&mut self) -> Option<Vec<(u128, Vec<Bytes>)>> {
-        let base = Id(u128::from_be_bytes(self.string()?[..].try_into().ok()?));
-        let node = self.packed(packed::listpack)?;
-        let mut entries = Vec::new();
-        if self.held().is_none() {
-            return Some(entries);
-        }
-        let rest = &mut &node[..];
-        let number = |rest: &mut &[Bytes]| integer::parse(rest.split_off_first()?);
-        let count = |rest: &mut &[Bytes]| usize::try_from(number(rest)?).ok();
-        // The counts of entries are not needed.
-        rest.split_off(..2)?;
-        let names = count(rest).and_then(|count| rest.split_off(..count))?;
-        rest.split_off_first()?;
-        while !rest.is_empty() {
-            let flags = number(rest)?;
-            let ms = base.ms().wrapping_add_signed(number(rest)?);
-            let id = Id::new(ms, base.number().wrapping_add_signed(number(rest)?));
-            let strings: Vec<Bytes> = if flags & HAS_SAME_NAMES == 0 {
-                let count = count(rest)?.checked_mul(2)?;
-                rest.split_off(..count)?.to_vec()
-            } else {
-                let fields = names.iter().zip(rest.split_off(..names.len())?);
-                fields
-                    .flat_map(|(name, value)| [name.clone(), value.clone()])
-                    .collect()
-            };
-            rest.split_off_first()?;
-            if flags & IS_DELETED == 0 {
-                entries.push((id.0, Some(strings).filter(|strings| !strings.is_empty())?));
-            }
-        }
-        Some(entries)
-    }
-}
-
-/// Reads a type byte and a stream. The stream stays in memory until [`Stream::promote_if_large`].
-pub(super) fn read(keys: &mut Keys<'_, '_>, payload: Cursor) -> Result<Stream, Stop> {
-    let mut from = Reader::new(payload);
-    let is_old = from.from.byte() == Some(OLD_ENCODING);
-    let mut pieces = Pieces {
-        from,
-        is_old,
-        all: Vec::new(),
-        bytes: 0,
-    };
-    let history = pieces.stream().ok_or(BAD_FORMAT)?;
-    let mut stream = Stream::default();
-    stream.history = history;
-    for mut piece in pieces.all {
-        if is_old && let Piece::Group { last_id, read, .. } = &mut piece {
-            *read = stream.added_through(*last_id);
-        }
-        if !stream.add(keys, piece)? {
-            return Err(BAD_FORMAT.into());
-        }
-    }
-    Ok(stream)
-}
-
-/// Parses a stream into pieces. The methods return `None` if the input is corrupt, or more than can be stored
-/// at once.
-struct Pieces {
-    from: Reader<Cursor>,
-    is_old: bool,
-    all: Vec<Piece>,
-    /// The size of the pieces. It can far exceed the payload, which has a field name once per node and not
-    /// once per entry.
-    bytes: usize,
-}
-
-impl Pieces {
-    fn push(&mut self, piece: Piece) -> Option<()> {
-        self.bytes += size_of::<Piece>() + piece.encode().len();
-        self.all.push(piece);
-        (self.bytes <= limits::WRITTEN_BYTES_MAX).then_some(())
-    }
-
-    fn id(&mut self) -> Option<Id> {
-        Some(Id::new(self.from.number()?, self.from.number()?))
-    }
-
-    fn raw_id(&mut self) -> Option<Id> {
-        Some(Id::new(self.from.from.big(8)?, self.from.from.big(8)?))
-    }
-
-    fn name(&mut self) -> Option<Bytes> {
-        self.from.string().filter(|name| name.len() <= NAME_BYTES_MAX)
-    }
-
-    fn stream(&mut self) -> Option<History> {
-        for _ in 0..self.from.number()? {
-            self.node()?;
-        }
-        let length = self
-            .from
-            .number()
-            .filter(|length| *length == self.all.len() as u64)?;
-        let mut history = History {
-            last_id: self.id()?,
-            deleted_id: Id::ZERO,
-            added: length.cast_signed(),
-        };
-        if !self.is_old {
-            // Skip the first id, which the first entry has too.
-            self.id()?;
-            (history.deleted_id, history.added) = (self.id()?, self.from.number()?.cast_signed());
-        }
-        for _ in 0..self.from.number()? {
-            self.group()?;
-        }
-        Some(history)
-    }
-
-    fn node(&mut self) -> Option<()> {
-        for (id, strings) in self.from.stream_node()? {
-            self.push(Piece::Entry(Id(id), fields_of(&strings).ok()?.into()))?;
-        }
-        Some(())
-    }
-
-    fn group(&mut self) -> Option<()> {
-        let (group, last_id) = (self.name()?, self.id()?);
-        let read = match self.is_old {
-            true => None,
-            false => Group::known(self.from.number()?.cast_signed()),
-        };
-        let name = group.clone();
-        self.push(Piece::Group { name, last_id, read })?;
-        let mut unowned = BTreeMap::new();
-        for _ in 0..self.from.number()? {
-            let (id, delivery) = (self.raw_id()?, (self.from.from.little(8)?, self.from.number()?));
-            unowned.insert(id, delivery).is_none().then_some(())?;
-        }
-        let mut owned = BTreeMap::new();
-        for _ in 0..self.from.number()? {
-            let (name, seen_ms) = (self.name()?, self.from.from.little(8)?);
-            for _ in 0..self.from.number()? {
-                let (id, consumer) = (self.raw_id()?, name.clone());
-                let (at_ms, count) = unowned.remove(&id)?;
-                owned.insert(
-                    id,
-                    Delivery {
-                        at_ms,
-                        count,
-                        consumer,
-                    },
-                );
-            }
-            let group = group.clone();
-            self.push(Piece::Consumer { group, name, seen_ms })?;
-        }
-        for (id, delivery) in owned {
-            let group = group.clone();
-            self.push(Piece::Pending { group, id, delivery })?;
-        }
-        unowned.is_empty().then_some(())
-    }
 }

@@ -6,7 +6,7 @@ use quorate_proto::Field;
 
 use super::Input;
 use super::cursor::Cursor;
-use super::payload::{CHECKSUM_BYTES, VERSION_BYTES, put_length, put_string};
+use super::payload::{VALKEY_VERSION, encoding_and_version, put_length, put_string};
 use super::reader::{Reader, Value, read_with};
 use crate::collections::FIELD_DEADLINE_MS_MAX;
 use crate::commands::Failure;
@@ -22,8 +22,6 @@ pub const ENCODINGS: [u8; 3] = [OF_VALKEY, TABLE, LISTPACK];
 
 /// The version of Redis's format that brought [`TABLE`]: that of Redis 7.4.
 pub const VERSION: u16 = 12;
-/// Valkey's own versions begin here.
-const VERSION_OF_VALKEY: u16 = 80;
 
 /// What precedes the number of fields in a [`TABLE`]: a lower bound of all deadlines. Using 1 lets fields be
 /// written before all deadlines are known.
@@ -38,13 +36,9 @@ pub(super) fn put_field(out: &mut Vec<u8>, field: &Field) {
 
 /// Whether a RESTORE payload has one of these encodings, and a version of the server that uses that encoding.
 pub(super) fn is_one(payload: &[u8]) -> bool {
-    let Some((value, [low, high, ..])) = payload.split_last_chunk::<{ VERSION_BYTES + CHECKSUM_BYTES }>()
-    else {
-        return false;
-    };
     matches!(
-        (value.first(), u16::from_le_bytes([*low, *high])),
-        (Some(&(TABLE | LISTPACK)), VERSION..VERSION_OF_VALKEY) | (Some(&OF_VALKEY), VERSION_OF_VALKEY..)
+        encoding_and_version(payload),
+        Some((TABLE | LISTPACK, VERSION..VALKEY_VERSION) | (OF_VALKEY, VALKEY_VERSION..))
     )
 }
 

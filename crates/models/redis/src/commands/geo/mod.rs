@@ -42,6 +42,7 @@ commands! {
     /// Returns longitude and latitude of members of a geospatial index
     "geopos" "key member..." => places {
         arity: -2, flags: "readonly", keys: &[key(1, "RO access")],
+        corrections: &[Redis8Behavior],
         feature: Databases, since: "3.2.0", complexity: "O(N) where N is the number of members requested.",
     }
 }
@@ -125,7 +126,7 @@ fn places(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
     reply.array(args.len() - 2);
     for member in args.from(2) {
         match set.score(keys, member)? {
-            Some(score) => put_place(reply, Place::of_score(score)),
+            Some(score) => put_place(keys, reply, Place::of_score(score)),
             None => reply.nil_array(),
         }
     }
@@ -136,9 +137,13 @@ fn put_distance(reply: &mut ReplyWriter, distance: f64) {
     reply.bulk(format!("{distance:.4}").as_bytes());
 }
 
-fn put_place(reply: &mut ReplyWriter, place: Place) {
+fn put_place(keys: &Keys<'_, '_>, reply: &mut ReplyWriter, place: Place) {
     reply.array(2);
     for degrees in [place.longitude, place.latitude] {
+        if keys.follows_redis_8() {
+            reply.double(degrees);
+            continue;
+        }
         // Enough digits to distinguish any two floats, without trailing zeros.
         let text = format!("{degrees:.17}");
         let text = text.trim_end_matches('0').trim_end_matches('.');

@@ -24,6 +24,7 @@ commands! {
         arity: -6, flags: "write denyoom movablekeys",
         keys: &[key(1, "RO access"), after("STORE", 6, "OW update"), after("STOREDIST", 6, "OW update")],
         returns_data: Always, order: Announces,
+        corrections: &[Redis8Behavior],
         feature: Databases, since: "3.2.0",
         complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area \
                      delimited by center and radius and M is the number of items inside the index.",
@@ -37,6 +38,7 @@ commands! {
         arity: -5, flags: "write denyoom movablekeys",
         keys: &[key(1, "RO access"), after("STORE", 5, "OW update"), after("STOREDIST", 5, "OW update")],
         returns_data: Always, order: Announces,
+        corrections: &[Redis8Behavior],
         feature: Databases, since: "3.2.0",
         complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area \
                      delimited by center and radius and M is the number of items inside the index.",
@@ -58,6 +60,7 @@ commands! {
     "georadius_ro" "key longitude:float latitude:float radius:float unit(M | KM | FT | MI) [WITHCOORD] [WITHDIST] \
                     [WITHHASH] [count(COUNT count:int [ANY@6.2.0])] [order(ASC | DESC)]" => around_place {
         arity: -6, flags: "readonly", keys: &[key(1, "RO access")],
+        corrections: &[Redis8Behavior],
         feature: Databases, since: "3.2.10",
         complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area \
                      delimited by center and radius and M is the number of items inside the index.",
@@ -67,6 +70,7 @@ commands! {
     "georadiusbymember_ro" "key member radius:float unit(M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] \
                             [count(COUNT count:int [ANY])] [order(ASC | DESC)]" => around_member {
         arity: -5, flags: "readonly", keys: &[key(1, "RO access")],
+        corrections: &[Redis8Behavior],
         feature: Databases, since: "3.2.10",
         complexity: "O(N+log(M)) where N is the number of elements inside the bounding box of the circular area \
                      delimited by center and radius and M is the number of items inside the index.",
@@ -78,6 +82,7 @@ commands! {
                  unit(M | KM | FT | MI))) [order(ASC | DESC)] [count(COUNT count:int [ANY])] [WITHCOORD] [WITHDIST] \
                  [WITHHASH]" => search {
         arity: -7, flags: "readonly", keys: &[key(1, "RO access")],
+        corrections: &[Redis8Behavior],
         feature: Databases, since: "6.2.0",
         complexity: "O(N+log(M)) where N is the number of elements in the grid-aligned bounding box area around the \
                      shape provided as the filter and M is the number of items inside the shape",
@@ -141,7 +146,7 @@ fn run(
     match &params.target {
         Some(target) => params.store(keys, reply, target, found),
         None => {
-            params.put(reply, &found);
+            params.put(keys, reply, &found);
             Ok(())
         }
     }
@@ -172,7 +177,7 @@ impl Params {
         Ok(found)
     }
 
-    fn put(&self, reply: &mut ReplyWriter, found: &[Found]) {
+    fn put(&self, keys: &Keys<'_, '_>, reply: &mut ReplyWriter, found: &[Found]) {
         let extras = [self.with_distance, self.with_score, self.with_place];
         let extras = extras.into_iter().filter(|is_wanted| *is_wanted).count();
         reply.array(found.len());
@@ -188,7 +193,7 @@ impl Params {
                 reply.int(one.score as i64);
             }
             if self.with_place {
-                put_place(reply, one.place);
+                put_place(keys, reply, one.place);
             }
         }
     }

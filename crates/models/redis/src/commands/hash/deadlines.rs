@@ -129,7 +129,7 @@ fn expire(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
     // As in Redis, WRONGTYPE comes before errors in the arguments, except for HSETEX.
     let mut hash = keys.open_for_deadline(key, at_ms.as_ref().ok().copied())?;
     let (at_ms, (condition, fields)) = (at_ms?, condition_and_fields(args)?);
-    let mut event = None;
+    let (mut event, mut changed) = (None, Vec::new());
     hash.value.look_ahead(keys, fields)?;
     reply.array(fields.len());
     for field in fields {
@@ -137,12 +137,13 @@ fn expire(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
             reply.int(NO_FIELD);
         } else if allows(condition, hash.value.deadline_ms(keys, field)?, at_ms.into()) {
             event = Change::Set(at_ms).apply(keys, key, &mut hash.value, field)?;
+            changed.push(field);
             reply.int(if at_ms > keys.now_ms() { CHANGED } else { REMOVED });
         } else {
             reply.int(CONDITION_FAILED);
         }
     }
-    event.map_or(Ok(()), |event| keys.close_hash(key, hash, &[event]))
+    event.map_or(Ok(()), |event| keys.close_hash(key, hash, &[(event, &changed)]))
 }
 
 fn get_deadlines(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
@@ -163,7 +164,7 @@ fn get_deadlines(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWrit
 fn persist(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let key = args.get(1)?;
     let mut hash = keys.open::<Hash>(key)?;
-    let (fields, mut event) = (only_fields(args)?, None);
+    let (fields, mut event, mut changed) = (only_fields(args)?, None, Vec::new());
     hash.value.look_ahead(keys, fields)?;
     reply.array(fields.len());
     for field in fields {
@@ -171,38 +172,42 @@ fn persist(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
             reply.int(NO_FIELD);
         } else if hash.value.persist(keys, field)? {
             event = Some("hpersist");
+            changed.push(field);
             reply.int(CHANGED);
         } else {
             reply.int(NO_DEADLINE);
         }
     }
-    event.map_or(Ok(()), |event| keys.close_hash(key, hash, &[event]))
+    event.map_or(Ok(()), |event| keys.close_hash(key, hash, &[(event, &changed)]))
 }
 
 fn get(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let (key, options) = (args.get(1)?, Options::parse(args, keys.now_ms()));
     let at_ms = options.as_ref().ok().and_then(|options| options.change.at_ms());
     let mut hash = keys.open_for_deadline(key, at_ms)?;
-    let (Options { change, fields, .. }, mut event) = (options?, None);
+    let (Options { change, fields, .. }, mut event, mut changed) = (options?, None, Vec::new());
     hash.value.look_ahead(keys, fields)?;
     reply.array(fields.len());
     for field in fields {
         let value = hash.value.get(keys, field)?;
         reply.bulk_or_nil(value.as_deref());
         check_reply(reply.len())?;
-        if value.is_some() {
-            event = change.apply(keys, key, &mut hash.value, field)?.or(event);
+        if value.is_some()
+            && let Some(happened) = change.apply(keys, key, &mut hash.value, field)?
+        {
+            event = Some(happened);
+            changed.push(field);
         }
     }
-    event.map_or(Ok(()), |event| keys.close_hash(key, hash, &[event]))
+    event.map_or(Ok(()), |event| keys.close_hash(key, hash, &[(event, &changed)]))
 }
 
 fn set(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let (key, options) = (args.get(1)?, Options::parse(args, keys.now_ms())?);
     let (pairs, _) = options.fields.as_chunks::<2>();
     let mut hash = keys.open_for_deadline(key, options.change.at_ms())?;
-    hash.value
-        .look_ahead(keys, pairs.iter().map(|[field, _]| field))?;
+    let fields = Vec::from_iter(pairs.iter().map(|[field, _]| field));
+    hash.value.look_ahead(keys, fields.iter().copied())?;
     if let Some(must_exist) = options.must_exist {
         for [field, _] in pairs {
             if hash.value.get(keys, field)?.is_some() != must_exist {
@@ -218,7 +223,7 @@ fn set(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
     }
     reply.int(CHANGED);
     match event.filter(|_| options.change != Change::Clear) {
-        Some(event) => keys.close_hash(key, hash, &["hset", event]),
-        None => keys.close_hash(key, hash, &["hset"]),
+        Some(event) => keys.close_hash(key, hash, &[("hset", &fields), (event, &fields)]),
+        None => keys.close_hash(key, hash, &[("hset", &fields)]),
     }
 }

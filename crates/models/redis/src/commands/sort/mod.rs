@@ -33,7 +33,7 @@ commands! {
                 .notes("For the optional STORE keyword. It is marked 'unknown' because the keyword can appear \
                         anywhere in the argument array"),
         ],
-        returns_data: Always, has_correction: true, order: Announces, reach: Some(reach),
+        returns_data: Always, corrections: &[Corrections, Redis8Behavior], order: Announces, reach: Some(reach),
         feature: Databases, since: "1.0.0",
         complexity: "O(N+M*log(M)) where N is the number of elements in the list or set to sort, and M the number of \
                      returned elements. When the elements are not sorted, complexity is O(N).",
@@ -49,7 +49,7 @@ commands! {
                 .notes("For the optional BY/GET keyword. It is marked 'unknown' because the key names derive from \
                         the content of the key we sort"),
         ],
-        has_correction: true, reach: Some(reach),
+        corrections: &[Corrections, Redis8Behavior], reach: Some(reach),
         feature: Databases, since: "7.0.0",
         complexity: "O(N+M*log(M)) where N is the number of elements in the list or set to sort, and M the number of \
                      returned elements. When the elements are not sorted, complexity is O(N).",
@@ -190,7 +190,7 @@ impl Params {
                 members.map(|member| member.map(|(member, _)| member)).collect()
             }
             Some(Kind::Set) => {
-                let set = keys.read::<Set>(key)?;
+                let set = keys.read::<Set>(key)?.for_listing(keys)?;
                 let members = set.0.iter(keys);
                 members.map(|member| member.map(|(member, _)| member)).collect()
             }
@@ -212,7 +212,7 @@ impl Params {
             bytes += weight.as_ref().map_or(0, Bytes::len);
             check_sources(bytes)?;
             let number = match &weight {
-                Some(weight) if !self.by_text => number(weight)?,
+                Some(weight) if !self.by_text => number(keys, weight)?,
                 _ => 0.0,
             };
             weighed.push((number, weight, element));
@@ -255,12 +255,14 @@ impl Params {
     }
 }
 
-/// Parses a number as C does: leading blanks are ignored, and an empty text is 0.
-fn number(text: &[u8]) -> Result<f64, Failure> {
-    match text.trim_ascii_start() {
-        [] => Ok(0.0),
-        text => decimal::argument(text).ok_or(Failure::new(
-            "ERR One or more scores can't be converted into double",
-        )),
-    }
+/// Parses a weight. Redis 7.0 leaves that to C, which ignores leading blanks and takes an empty text for 0.
+fn number(keys: &Keys<'_, '_>, text: &[u8]) -> Result<f64, Failure> {
+    let number = match text.trim_ascii_start() {
+        _ if keys.follows_redis_8() => decimal::argument(text),
+        [] => Some(0.0),
+        text => decimal::argument(text),
+    };
+    number.ok_or(Failure::new(
+        "ERR One or more scores can't be converted into double",
+    ))
 }

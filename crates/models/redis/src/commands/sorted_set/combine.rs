@@ -8,6 +8,7 @@ use quorate_proto::ReplyWriter;
 use super::range::put;
 use super::{Args, Done, Failure, Function, Scored, SortedSet, Stop, commands, number};
 use crate::collections::{Members, Ordered, Set};
+use crate::commands::Words;
 use crate::keys::{Class, Keys, absent_if_missed};
 use crate::layout::{Kind, slot_of};
 use crate::txn::Order;
@@ -17,9 +18,10 @@ commands! {
 
     /// Add multiple sorted sets and store the resulting sorted set in a new key
     "zunionstore" "destination:key numkeys:int key#1... [WEIGHTS weight:int...] [AGGREGATE aggregate(SUM | MIN | \
-                   MAX)]" => store_union {
+                   MAX | COUNT@8.8.0)]" => store_union {
         arity: -4, flags: "write denyoom movablekeys", keys: &[key(1, "OW update"), counted(2, "RO access")],
         order: Announces,
+        later_options: &[(Redis8Behavior, has_count)],
         feature: DataTypes, since: "2.0.0",
         complexity: "O(N)+O(M log(M)) with N being the sum of the sizes of the input sorted sets, and M being the \
                      number of elements in the resulting sorted set",
@@ -27,9 +29,10 @@ commands! {
 
     /// Intersect multiple sorted sets and store the resulting sorted set in a new key
     "zinterstore" "destination:key numkeys:int key#1... [WEIGHTS weight:int...] [AGGREGATE aggregate(SUM | MIN | \
-                   MAX)]" => store_intersection {
+                   MAX | COUNT@8.8.0)]" => store_intersection {
         arity: -4, flags: "write denyoom movablekeys", keys: &[key(1, "OW update"), counted(2, "RO access")],
         order: Announces,
+        later_options: &[(Redis8Behavior, has_count)],
         feature: DataTypes, since: "2.0.0",
         complexity: "O(N*K)+O(M*log(M)) worst case with N being the smallest input sorted set, K being the number of \
                      input sorted sets and M being the number of elements in the resulting sorted set",
@@ -45,17 +48,20 @@ commands! {
     }
 
     /// Add multiple sorted sets
-    "zunion" "numkeys:int key... [WEIGHTS weight:int...] [AGGREGATE aggregate(SUM | MIN | MAX)] [WITHSCORES]" => union {
+    "zunion" "numkeys:int key... [WEIGHTS weight:int...] [AGGREGATE aggregate(SUM | MIN | MAX | COUNT@8.8.0)] \
+              [WITHSCORES]" => union {
         arity: -3, flags: "readonly movablekeys", keys: &[counted(1, "RO access")],
+        later_options: &[(Redis8Behavior, has_count)],
         feature: DataTypes, since: "6.2.0",
         complexity: "O(N)+O(M*log(M)) with N being the sum of the sizes of the input sorted sets, and M being the \
                      number of elements in the resulting sorted set",
     }
 
     /// Intersect multiple sorted sets
-    "zinter" "numkeys:int key... [WEIGHTS weight:int...] [AGGREGATE aggregate(SUM | MIN | MAX)] [WITHSCORES]"
-    => intersection {
+    "zinter" "numkeys:int key... [WEIGHTS weight:int...] [AGGREGATE aggregate(SUM | MIN | MAX | COUNT@8.8.0)] \
+              [WITHSCORES]" => intersection {
         arity: -3, flags: "readonly movablekeys", keys: &[counted(1, "RO access")],
+        later_options: &[(Redis8Behavior, has_count)],
         feature: DataTypes, since: "6.2.0",
         complexity: "O(N*K)+O(M*log(M)) worst case with N being the smallest input sorted set, K being the number of \
                      input sorted sets and M being the number of elements in the resulting sorted set",
@@ -91,19 +97,25 @@ enum Aggregate {
     Sum,
     Min,
     Max,
+    /// The sum of the weights of the sets that have the member.
+    Count,
 }
 
 impl Aggregate {
     fn of(self, a: f64, b: f64) -> f64 {
         match self {
             // Opposite infinities cancel each other.
-            Aggregate::Sum => zero_if_nan(a + b),
+            Aggregate::Sum | Aggregate::Count => zero_if_nan(a + b),
             // Of 0 and -0, `min` and `max` take either, depending on the platform.
             Aggregate::Min | Aggregate::Max if a == b => a,
             Aggregate::Min => a.min(b),
             Aggregate::Max => a.max(b),
         }
     }
+}
+
+fn has_count(args: &dyn Words) -> bool {
+    (3..args.count()).any(|at| args.is(at - 1, "aggregate") && args.is(at, "count"))
 }
 
 fn zero_if_nan(score: f64) -> f64 {
@@ -114,6 +126,8 @@ fn zero_if_nan(score: f64) -> f64 {
 struct Source {
     set: Input,
     weight: f64,
+    /// Whether each member counts with the weight, whatever its score is.
+    ignores_scores: bool,
 }
 
 enum Input {
@@ -127,7 +141,11 @@ impl Source {
             Some(Kind::Set) => Input::Plain(keys.read::<Set>(key)?.0),
             _ => Input::Sorted(keys.read(key)?),
         };
-        Ok(Self { set, weight: 1.0 })
+        Ok(Self {
+            set,
+            weight: 1.0,
+            ignores_scores: false,
+        })
     }
 
     fn len(&self) -> u64 {
@@ -158,7 +176,11 @@ impl Source {
     }
 
     fn weigh(&self, score: f64) -> f64 {
-        zero_if_nan(score * self.weight)
+        if self.ignores_scores {
+            self.weight
+        } else {
+            zero_if_nan(score * self.weight)
+        }
     }
 }
 
@@ -216,6 +238,8 @@ fn parse(
                 Aggregate::Min
             } else if args.is(at, "max") {
                 Aggregate::Max
+            } else if args.is(at, "count") && keys.follows_redis_8() {
+                Aggregate::Count
             } else {
                 return Err(Failure::SYNTAX.into());
             };
@@ -228,6 +252,9 @@ fn parse(
             return Err(Failure::SYNTAX.into());
         }
         at += 1;
+    }
+    for source in &mut params.sources {
+        source.ignores_scores = matches!(params.aggregate, Aggregate::Count);
     }
     Ok(params)
 }

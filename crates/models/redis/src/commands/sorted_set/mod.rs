@@ -6,6 +6,7 @@ pub(super) mod range;
 
 use bytes::Bytes;
 use quorate_proto::{ReplyWriter, double};
+use quorate_storage::engine::EngineError;
 
 use super::{Args, Done, Failure, Function, Stop, commands, scan};
 use crate::collections::{Bulk, Scored, SortedSet, score_of};
@@ -43,7 +44,7 @@ commands! {
     /// Remove and return members with the lowest scores in a sorted set
     "zpopmin" "key [count:int]" => pop_lowest {
         arity: -2, flags: "write fast", keys: &[key(1, "RW access delete")], frees: Always, returns_data: Always,
-        has_correction: true, order: Plain,
+        corrections: &[Corrections], order: Plain,
         feature: DataTypes, since: "5.0.0",
         complexity: "O(log(N)*M) with N being the number of elements in the sorted set, and M being the number of \
                      elements popped",
@@ -52,7 +53,7 @@ commands! {
     /// Remove and return members with the highest scores in a sorted set
     "zpopmax" "key [count:int]" => pop_highest {
         arity: -2, flags: "write fast", keys: &[key(1, "RW access delete")], frees: Always, returns_data: Always,
-        has_correction: true, order: Plain,
+        corrections: &[Corrections], order: Plain,
         feature: DataTypes, since: "5.0.0",
         complexity: "O(log(N)*M) with N being the number of elements in the sorted set, and M being the number of \
                      elements popped",
@@ -61,7 +62,7 @@ commands! {
     /// Remove and return members with scores in a sorted set
     "zmpop" "numkeys:int key... where(MIN | MAX) [COUNT count:int]" => pop_first {
         arity: -4, flags: "write movablekeys", keys: &[counted(1, "RW access delete")], frees: Always,
-        returns_data: Always, has_correction: true, order: Plain,
+        returns_data: Always, corrections: &[Corrections], order: Plain,
         feature: DataTypes, since: "7.0.0",
         complexity: "O(K) + O(M*log(N)) where K is the number of provided keys, N being the number of elements in \
                      the sorted set, and M being the number of elements popped",
@@ -87,15 +88,15 @@ commands! {
 
     /// Determine the index of a member in a sorted set
     "zrank" "key member [WITHSCORE]" => rank {
-        arity: -3, flags: "readonly fast", keys: &[key(1, "RO access")], has_correction: true,
-        later_options: Some((NewerCommands, |args| args.count() > 3)),
+        arity: -3, flags: "readonly fast", keys: &[key(1, "RO access")], corrections: &[Corrections],
+        later_options: &[(NewerCommands, |args| args.count() > 3)],
         feature: DataTypes, since: "2.0.0", complexity: "O(log(N))",
     }
 
     /// Determine the index of a member in a sorted set, with scores ordered from high to low
     "zrevrank" "key member [WITHSCORE]" => reverse_rank {
-        arity: -3, flags: "readonly fast", keys: &[key(1, "RO access")], has_correction: true,
-        later_options: Some((NewerCommands, |args| args.count() > 3)),
+        arity: -3, flags: "readonly fast", keys: &[key(1, "RO access")], corrections: &[Corrections],
+        later_options: &[(NewerCommands, |args| args.count() > 3)],
         feature: DataTypes, since: "2.0.0", complexity: "O(log(N))",
     }
 
@@ -108,6 +109,7 @@ commands! {
     /// Incrementally iterate sorted sets elements and associated scores
     "zscan" "key cursor:int [MATCH pattern] [COUNT count:int]" => scan_members {
         arity: -3, flags: "readonly", keys: &[key(1, "RO access")], tips: "nondeterministic_output",
+        corrections: &[Redis8Behavior],
         feature: DataTypes, since: "2.8.0",
         complexity: "O(1) for every call. O(N) for a complete iteration, including enough command calls for the \
                      cursor to return back to 0. N is the number of elements inside the collection",
@@ -397,8 +399,8 @@ fn reverse_rank(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWrite
 fn rank_in(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter, order: Order) -> Done {
     let with_score = match args.len() {
         3 => false,
-        4 if keys.is_corrected && args.is(3, "withscore") => true,
-        4 if keys.is_corrected => return Err(Failure::SYNTAX.into()),
+        4 if keys.is_corrected() && args.is(3, "withscore") => true,
+        4 if keys.is_corrected() => return Err(Failure::SYNTAX.into()),
         _ => return Err(args.wrong_number().into()),
     };
     let set = keys.read::<SortedSet>(args.get(1)?)?;
@@ -443,14 +445,32 @@ fn random(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
 }
 
 fn scan_members(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    scan::page(
-        keys,
-        args,
-        reply,
-        |set: &SortedSet| set.members().live(),
-        |score, reply| {
-            reply.bulk(double(score_of(score).unwrap_or_default()).as_bytes());
-            1
-        },
-    )
+    /// Redis returns a set of up to this many members in one page, by score.
+    const ORDERED_MAX: u64 = 128;
+    let page = |keys: &Keys<'_, '_>, set: SortedSet, cursor, count| {
+        if !keys.follows_redis_8() || cursor != 0 || set.len() > ORDERED_MAX {
+            return set.members().page(keys, cursor, count);
+        }
+        let all = set.members().iter(keys).map(|found| {
+            let (member, stored) = found?;
+            Ok((score_of(&stored)?, member, stored))
+        });
+        let mut all: Vec<_> = all.collect::<Result<_, EngineError>>()?;
+        all.sort_unstable_by(|a, b| a.0.total_cmp(&b.0).then_with(|| a.1.cmp(&b.1)));
+        Ok((
+            0,
+            all.into_iter()
+                .map(|(_, member, stored)| (member, stored))
+                .collect(),
+        ))
+    };
+    let text_of = if keys.follows_redis_8() {
+        double
+    } else {
+        decimal::with_17_digits
+    };
+    scan::page(keys, args, reply, page, |score, reply| {
+        reply.bulk(text_of(score_of(score).unwrap_or_default()).as_bytes());
+        1
+    })
 }

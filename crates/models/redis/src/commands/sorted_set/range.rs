@@ -16,7 +16,7 @@ commands! {
     /// Store a range of members from sorted set into another key
     "zrangestore" "dst:key src:key#1 min max [sortby(BYSCORE | BYLEX)] [REV] [LIMIT offset_count(offset:int \
                    count:int)]" => store {
-        arity: -5, flags: "write denyoom", keys: &[key(1, "OW update"), key(2, "RO access")], has_correction: true,
+        arity: -5, flags: "write denyoom", keys: &[key(1, "OW update"), key(2, "RO access")], corrections: &[Corrections],
         order: Announces,
         feature: DataTypes, since: "6.2.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements \
@@ -25,7 +25,7 @@ commands! {
 
     /// Remove all members in a sorted set within the given indexes
     "zremrangebyrank" "key start:int stop:int" => remove_by_rank {
-        arity: 4, flags: "write", keys: &[key(1, "RW delete")], frees: Always, has_correction: true, order: Plain,
+        arity: 4, flags: "write", keys: &[key(1, "RW delete")], frees: Always, corrections: &[Corrections], order: Plain,
         feature: DataTypes, since: "2.0.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements \
                      removed by the operation",
@@ -33,7 +33,7 @@ commands! {
 
     /// Remove all members in a sorted set within the given scores
     "zremrangebyscore" "key min:float max:float" => remove_by_score {
-        arity: 4, flags: "write", keys: &[key(1, "RW delete")], frees: Always, has_correction: true, order: Plain,
+        arity: 4, flags: "write", keys: &[key(1, "RW delete")], frees: Always, corrections: &[Corrections], order: Plain,
         feature: DataTypes, since: "1.2.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements \
                      removed by the operation",
@@ -41,7 +41,7 @@ commands! {
 
     /// Remove all members in a sorted set between the given lexicographical range
     "zremrangebylex" "key min max" => remove_by_member {
-        arity: 4, flags: "write", keys: &[key(1, "RW delete")], frees: Always, has_correction: true, order: Plain,
+        arity: 4, flags: "write", keys: &[key(1, "RW delete")], frees: Always, corrections: &[Corrections], order: Plain,
         feature: DataTypes, since: "2.8.9",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements \
                      removed by the operation",
@@ -56,7 +56,7 @@ commands! {
 
     /// Count the number of members in a sorted set between a given lexicographical range
     "zlexcount" "key min max" => count_by_member {
-        arity: 4, flags: "readonly fast", keys: &[key(1, "RO access")], has_correction: true,
+        arity: 4, flags: "readonly fast", keys: &[key(1, "RO access")], corrections: &[Corrections],
         feature: DataTypes, since: "2.8.9",
         complexity: "O(log(N)) with N being the number of elements in the sorted set",
     }
@@ -64,7 +64,7 @@ commands! {
     /// Return a range of members in a sorted set
     "zrange" "key start stop [sortby(BYSCORE | BYLEX)@6.2.0] [REV@6.2.0] [LIMIT offset_count(offset:int \
               count:int)@6.2.0] [WITHSCORES]" => range {
-        arity: -4, flags: "readonly", keys: &[key(1, "RO access")], has_correction: true,
+        arity: -4, flags: "readonly", keys: &[key(1, "RO access")], corrections: &[Corrections],
         feature: DataTypes, since: "1.2.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements \
                      returned",
@@ -72,7 +72,7 @@ commands! {
 
     /// Return a range of members in a sorted set, by index, with scores ordered from high to low
     "zrevrange" "key start:int stop:int [WITHSCORES]" => reverse {
-        arity: -4, flags: "readonly", keys: &[key(1, "RO access")], has_correction: true,
+        arity: -4, flags: "readonly", keys: &[key(1, "RO access")], corrections: &[Corrections],
         feature: DataTypes, since: "1.2.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements \
                      returned",
@@ -80,7 +80,7 @@ commands! {
 
     /// Return a range of members in a sorted set, by score
     "zrangebyscore" "key min:float max:float [WITHSCORES@2.0.0] [LIMIT offset_count(offset:int count:int)]" => by_score {
-        arity: -4, flags: "readonly", keys: &[key(1, "RO access")], has_correction: true,
+        arity: -4, flags: "readonly", keys: &[key(1, "RO access")], corrections: &[Corrections],
         feature: DataTypes, since: "1.0.5",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements \
                      being returned. If M is constant (e.g. always asking for the first 10 elements with LIMIT), you \
@@ -90,7 +90,7 @@ commands! {
     /// Return a range of members in a sorted set, by score, with scores ordered from high to low
     "zrevrangebyscore" "key max:float min:float [WITHSCORES] [LIMIT offset_count(offset:int count:int)]"
     => reverse_by_score {
-        arity: -4, flags: "readonly", keys: &[key(1, "RO access")], has_correction: true,
+        arity: -4, flags: "readonly", keys: &[key(1, "RO access")], corrections: &[Corrections],
         feature: DataTypes, since: "2.2.0",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements \
                      being returned. If M is constant (e.g. always asking for the first 10 elements with LIMIT), you \
@@ -99,7 +99,7 @@ commands! {
 
     /// Return a range of members in a sorted set, by lexicographical range
     "zrangebylex" "key min max [LIMIT offset_count(offset:int count:int)]" => by_member {
-        arity: -4, flags: "readonly", keys: &[key(1, "RO access")], has_correction: true,
+        arity: -4, flags: "readonly", keys: &[key(1, "RO access")], corrections: &[Corrections],
         feature: DataTypes, since: "2.8.9",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements \
                      being returned. If M is constant (e.g. always asking for the first 10 elements with LIMIT), you \
@@ -108,7 +108,7 @@ commands! {
 
     /// Return a range of members in a sorted set, by lexicographical range, ordered from higher to lower strings.
     "zrevrangebylex" "key max min [LIMIT offset_count(offset:int count:int)]" => reverse_by_member {
-        arity: -4, flags: "readonly", keys: &[key(1, "RO access")], has_correction: true,
+        arity: -4, flags: "readonly", keys: &[key(1, "RO access")], corrections: &[Corrections],
         feature: DataTypes, since: "2.8.9",
         complexity: "O(log(N)+M) with N being the number of elements in the sorted set and M the number of elements \
                      being returned. If M is constant (e.g. always asking for the first 10 elements with LIMIT), you \

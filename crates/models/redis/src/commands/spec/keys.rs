@@ -24,7 +24,10 @@ pub enum Find {
         step: i32,
     },
     /// The argument is the number of keys, which follow it.
-    Counted,
+    Counted {
+        /// The distance from one key to the next.
+        step: i32,
+    },
     /// The first half of the arguments after STREAMS.
     Streams,
     /// The argument after each occurrence of this keyword.
@@ -55,7 +58,13 @@ pub const fn key_range(at: i32, last: i32, step: i32, flags: &'static str) -> Ke
 /// See [`Find::Counted`].
 #[must_use]
 pub const fn counted(at: i32, flags: &'static str) -> KeySpec {
-    KeySpec::new(at, Find::Counted, flags)
+    KeySpec::new(at, Find::Counted { step: 1 }, flags)
+}
+
+/// Like [`counted`], with a value after each key.
+#[must_use]
+pub const fn counted_pairs(at: i32, flags: &'static str) -> KeySpec {
+    KeySpec::new(at, Find::Counted { step: 2 }, flags)
 }
 
 /// See [`Find::Streams`].

@@ -81,7 +81,7 @@ pub mod terms {
     pub use super::Reach;
     pub use super::Route::*;
     pub use super::When::*;
-    pub use super::keys::{after, counted, key, key_range, keys_from, streams, unknown};
+    pub use super::keys::{after, counted, counted_pairs, key, key_range, keys_from, streams, unknown};
     pub use crate::commands::Form;
 }
 
@@ -139,11 +139,11 @@ pub struct Spec {
     /// would refuse it while others run it. A new command on keys needs a feature of a version that is not
     /// released yet.
     pub feature: Feature,
-    /// The feature that introduced further options, and a test for whether a request has one. Old logs may
-    /// hold such a request that was refused, so only the [corrected version](super::correct) may accept them.
-    pub later_options: Option<(Feature, OfArgs<bool>)>,
-    /// Whether the command has a [corrected version](super::correct).
-    pub has_correction: bool,
+    /// The features that introduced further options, each with a test for whether a request has one. Old logs may
+    /// hold such a request that was refused, so only a [later revision](super::correct) may accept them.
+    pub later_options: &'static [(Feature, OfArgs<bool>)],
+    /// The features that have changed what the command does, each in a [revision](super::correct) of its own.
+    pub corrections: &'static [Feature],
     /// Whether it goes through the log. For a command on keys that follows from the flag `write`.
     pub writes: bool,
     /// When the command can only shrink the stored data, so that it is allowed on a full disk.
@@ -266,8 +266,8 @@ impl Spec {
         key_flags: None,
         // Older than any command on keys, so a test finds one that has not named its own.
         feature: Feature::WallClockDeadlines,
-        later_options: None,
-        has_correction: false,
+        later_options: &[],
+        corrections: &[],
         writes: false,
         frees: When::Never,
         reach: None,
@@ -345,10 +345,12 @@ impl Spec {
     #[must_use]
     pub fn too_new(&self, args: &dyn Words, cluster_version: u16) -> Option<Failure> {
         let is_missing = |feature: Feature| feature.since() > cluster_version.max(Feature::Queues.since());
-        let (feature, what) = match self.later_options {
-            _ if is_missing(self.feature) => (self.feature, ""),
-            Some((feature, has_one)) if is_missing(feature) && has_one(args) => (feature, "this option of "),
-            _ => return None,
+        let (feature, what) = if is_missing(self.feature) {
+            (self.feature, "")
+        } else {
+            let mut options = self.later_options.iter().rev();
+            let (feature, _) = options.find(|(feature, has_one)| is_missing(*feature) && has_one(args))?;
+            (*feature, "this option of ")
         };
         let (name, version) = (self.name.to_uppercase(), feature.since());
         Some(format!("ERR {what}{name} needs version {version} of the cluster; upgrade all nodes").into())
@@ -392,16 +394,23 @@ impl Spec {
                     };
                     (at..end).step_by(step as usize).for_each(found);
                 }
-                Find::Counted => {
+                Find::Counted { step } => {
                     let keys = usize::try_from(args.int(at).ok()?).ok()?;
-                    let end = (at + 1).checked_add(keys).filter(|end| *end <= count)?;
-                    (at + 1..end).for_each(found);
+                    let words = keys.checked_mul(step as usize)?;
+                    let end = (at + 1).checked_add(words).filter(|end| *end <= count)?;
+                    (at + 1..end).step_by(step as usize).for_each(found);
                 }
                 Find::Streams => {
                     let mut at = 1;
                     // An option's value may be the word STREAMS too.
                     while !args.is(at, "streams") {
-                        let options = [("group", 3), ("count", 2), ("block", 2), ("noack", 1)];
+                        let options = [
+                            ("group", 3),
+                            ("count", 2),
+                            ("block", 2),
+                            ("claim", 2),
+                            ("noack", 1),
+                        ];
                         at += options.iter().find(|(word, _)| args.is(at, word))?.1;
                     }
                     let words = Some(count - at - 1).filter(|words| words.is_multiple_of(2))?;

@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use quorate_proto::{ReplyWriter, encode_element};
 
+use super::idempotence::Producer;
 use super::ids::{self, Wanted};
-use super::trim::{Trim, has_references};
+use super::trim::{Trim, has_producer, has_references};
 use super::{at_most, put_entries, put_id};
 use crate::collections::stream::{Id, Stream};
 use crate::commands::{Args, Done, Failure, Function, commands};
@@ -17,12 +18,12 @@ commands! {
 
     /// Appends a new entry to a stream
     "xadd" "key [NOMKSTREAM@6.2.0] [condition(KEEPREF | DELREF | ACKED)@8.2.0] \
-            [trim(strategy(MAXLEN | MINID@6.2.0) [operator(equal:= | approximately:~)] \
+            [idmp(IDMPAUTO pid | IDMP idmp(pid iid))@8.6.0] [trim(strategy(MAXLEN | MINID@6.2.0) [operator(equal:= | approximately:~)] \
             threshold [LIMIT count:int@6.2.0])] id_or_auto(auto_id:* | id) field_value(field value)..." => add {
         arity: -5, flags: "write denyoom fast",
         keys: &[key(1, "RW update").notes("UPDATE instead of INSERT because of the optional trimming feature")],
         tips: "nondeterministic_output",
-        later_options: Some((NewerCommands, has_references)), order: Announces,
+        later_options: &[(NewerCommands, has_references), (Redis8Behavior, has_producer)], order: Announces,
         feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 
@@ -37,13 +38,14 @@ commands! {
     "xtrim" "key trim(strategy(MAXLEN | MINID@6.2.0) [operator(equal:= | approximately:~)] threshold \
              [LIMIT count:int@6.2.0]) [condition(KEEPREF | DELREF | ACKED)@8.2.0]" => trim {
         arity: -4, flags: "write", keys: &[key(1, "RW delete")], tips: "nondeterministic_output", frees: Always,
-        later_options: Some((NewerCommands, has_references)), order: Plain,
+        later_options: &[(NewerCommands, has_references)], order: Plain,
         feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 
     /// An internal command for replicating stream values
     "xsetid" "key last-id [ENTRIESADDED entries_added:int@7.0.0] [MAXDELETEDID max_deleted_entry_id@7.0.0]" => set_id {
         arity: -3, flags: "write denyoom fast", keys: &[key(1, "RW update")], order: Plain,
+        corrections: &[Redis8Behavior],
         feature: Queues, since: "5.0.0", complexity: "O(1)",
     }
 
@@ -69,13 +71,16 @@ commands! {
 /// An estimate of the reply's overhead per string.
 const AROUND_BYTES: usize = 5;
 
-/// `XADD key [NOMKSTREAM] [trim] id field value [field value ...]`
+/// `XADD key [NOMKSTREAM] [producer] [trim] id field value [field value ...]`
 fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let key = args.get(1)?;
     let (mut trim, mut creates, mut wanted) = (Trim::default(), true, None);
-    let mut at = 2;
+    let (mut producer, mut at) = (None, 2);
     while wanted.is_none() && at < args.len() {
-        let taken = trim.take_option(keys, args, at)?;
+        let taken = match trim.take_option(keys, args, at)? {
+            0 if keys.follows_redis_8() => Producer::take_option(&mut producer, args, at)?,
+            taken => taken,
+        };
         if args.is(at, "nomkstream") {
             creates = false;
         } else if taken == 0 {
@@ -83,8 +88,13 @@ fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
         }
         at += taken.max(1);
     }
+    if producer.is_some() && wanted.is_some_and(|wanted| wanted != Wanted::Any) {
+        return Err(
+            Failure::new("ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs").into(),
+        );
+    }
     trim.check(false)?;
-    let strings = args.pairs_from(at)?.as_flattened();
+    let pairs = args.pairs_from(at)?;
     let wanted = wanted.ok_or_else(|| args.wrong_number())?;
     if wanted == Wanted::Exactly(Id::ZERO) {
         return Err(Failure::new("ERR The ID specified in XADD must be greater than 0-0").into());
@@ -95,8 +105,19 @@ fn add(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
         return Ok(());
     }
     let stream = &mut opened.value;
+    let message = producer.map(|producer| producer.message(pairs));
+    if let Some(id) = message.map_or(Ok(None), |message| stream.id_of(keys, message))? {
+        stream.idempotence.duplicates = stream.idempotence.duplicates.wrapping_add(1);
+        put_id(reply, id);
+        return Ok(keys.close_stream(key, opened)?);
+    }
     let id = wanted.after(stream.history.last_id, keys.now_ms())?;
-    stream.append(keys, id, &fields_of(strings)?)?;
+    stream.append(keys, id, &fields_of(pairs.as_flattened())?)?;
+    if let Some(message) = message {
+        stream.forget_expired(keys)?;
+        stream.remember(keys, message, id)?;
+        stream.idempotence.added = stream.idempotence.added.wrapping_add(1);
+    }
     let removed = trim.apply(keys, stream)?;
     keys.close_stream(key, opened)?;
     keys.notify(Class::Stream, "xadd", key);
@@ -183,6 +204,9 @@ fn set_id(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
     }
     let mut opened = keys.stream(key)?.ok_or(Failure::NO_SUCH_KEY)?;
     let Stream { history, entries, .. } = &mut opened.value;
+    if keys.follows_redis_8() && id < history.deleted_id {
+        return refuse("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id");
+    }
     if Some(id) < entries.last() {
         return refuse("ERR The ID specified in XSETID is smaller than the target stream top item");
     }

@@ -15,6 +15,7 @@ commands! {
     "xgroup" => run {
         arity: -2, acl: "", writes: true, frees: If(|args, _| args.is(1, "destroy") || args.is(1, "delconsumer")),
         order: Announces,
+        corrections: &[Redis8Behavior],
         feature: Queues, since: "5.0.0", complexity: "Depends on subcommand.",
     }
 
@@ -95,6 +96,9 @@ fn run(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Don
              MKSTREAM option to create an empty stream automatically.",
         )
         .into());
+    }
+    if keys.follows_redis_8() {
+        read = read.map(|read| read.min(opened.value.history.added));
     }
     match name {
         "create" => create(keys, args, reply, opened, read),

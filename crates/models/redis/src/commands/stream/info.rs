@@ -15,7 +15,7 @@ commands! {
 
     /// A container for stream introspection commands
     "xinfo" => run {
-        arity: -2, acl: "", has_correction: true,
+        arity: -2, acl: "", corrections: &[Corrections, Redis8Behavior],
         feature: Queues, since: "5.0.0", complexity: "Depends on subcommand.",
     }
 
@@ -87,8 +87,9 @@ fn field<'r>(reply: &'r mut ReplyWriter, name: &str) -> &'r mut ReplyWriter {
     reply
 }
 
-/// Writes the seven fields that both forms of XINFO STREAM begin with.
-fn put_counts(stream: &Stream, reply: &mut ReplyWriter) {
+/// Begins a reply of XINFO STREAM with the fields that both its forms have. `more` fields are to follow.
+fn put_counts(keys: &Keys<'_, '_>, stream: &Stream, more: usize, reply: &mut ReplyWriter) -> Done {
+    reply.map(more + if keys.follows_redis_8() { 13 } else { 7 });
     let length = stream.entries.len();
     let tree_keys = length.div_ceil(ENTRIES_PER_KEY);
     field(reply, "length").length(length);
@@ -99,13 +100,23 @@ fn put_counts(stream: &Stream, reply: &mut ReplyWriter) {
     field(reply, "entries-added").int(stream.history.added);
     let first = stream.entries.first().unwrap_or(Id::ZERO);
     put_id(field(reply, "recorded-first-entry-id"), first);
+    if keys.follows_redis_8() {
+        let (idempotence, (producers, messages)) = (stream.idempotence, stream.remembered(keys)?);
+        field(reply, "idmp-duration").int(idempotence.duration_s.into());
+        field(reply, "idmp-maxsize").int(idempotence.messages_max.into());
+        field(reply, "pids-tracked").length(producers);
+        field(reply, "iids-tracked").length(messages);
+        field(reply, "iids-added").length(idempotence.added);
+        field(reply, "iids-duplicates").length(idempotence.duplicates);
+    }
+    Ok(())
 }
 
 /// Writes a group's last delivered id, entries read and lag.
 fn put_progress(keys: &Keys<'_, '_>, stream: &Stream, group: &Group, reply: &mut ReplyWriter) {
     let added = stream.history.added;
     let known = stream.added_through(group.last_id);
-    let read = if keys.is_corrected {
+    let read = if keys.is_corrected() {
         // The group's own count may have been written by the uncorrected XREADGROUP.
         known.or(group.read.filter(|_| stream.is_whole_after(group.last_id)))
     } else {
@@ -114,11 +125,13 @@ fn put_progress(keys: &Keys<'_, '_>, stream: &Stream, group: &Group, reply: &mut
             .filter(|_| added != 0 && !stream.has_holes_from(group.last_id))
             .or(known)
     };
+    let lag = if keys.follows_redis_8() {
+        stream.lag_of(group)
+    } else {
+        read.map(|read| added.wrapping_sub(read))
+    };
     put_id(field(reply, "last-delivered-id"), group.last_id);
-    for (name, count) in [
-        ("entries-read", group.read),
-        ("lag", read.map(|read| added.wrapping_sub(read))),
-    ] {
+    for (name, count) in [("entries-read", group.read), ("lag", lag)] {
         match count {
             Some(count) => field(reply, name).int(count),
             None => field(reply, name).nil(),
@@ -127,8 +140,7 @@ fn put_progress(keys: &Keys<'_, '_>, stream: &Stream, group: &Group, reply: &mut
 }
 
 fn brief(keys: &Keys<'_, '_>, stream: &Stream, reply: &mut ReplyWriter) -> Done {
-    reply.map(10);
-    put_counts(stream, reply);
+    put_counts(keys, stream, 3, reply)?;
     field(reply, "groups").length(stream.group_count());
     for (name, order) in [
         ("first-entry", Order::Ascending),
@@ -143,9 +155,13 @@ fn brief(keys: &Keys<'_, '_>, stream: &Stream, reply: &mut ReplyWriter) -> Done 
 }
 
 fn full(keys: &Keys<'_, '_>, stream: &Stream, count: usize, reply: &mut ReplyWriter) -> Done {
+    let is_redis_8 = keys.follows_redis_8();
     let put_pending = |reply: &mut ReplyWriter, group: &Group, consumer: Option<&Consumer>| {
         let queue = consumer.map_or(&group.pending, |consumer| &consumer.pending);
         field(reply, "pel-count").length(queue.len());
+        if is_redis_8 && consumer.is_none() {
+            field(reply, "nacked-count").length(group.claims.released);
+        }
         let pending = stream.deliveries(keys, group, consumer, Id::ZERO..=Id::MAX);
         put_all(
             field(reply, "pending"),
@@ -154,20 +170,19 @@ fn full(keys: &Keys<'_, '_>, stream: &Stream, count: usize, reply: &mut ReplyWri
                 reply.array(if consumer.is_some() { 3 } else { 4 });
                 put_id(reply, id);
                 if consumer.is_none() {
-                    reply.bulk(&delivery.consumer);
+                    reply.bulk(delivery.consumer.as_deref().unwrap_or_default());
                 }
-                reply.length(delivery.at_ms);
+                reply.length(delivery.shown_ms());
                 reply.int(delivery.count.cast_signed());
                 Ok(())
             },
         )
     };
-    reply.map(9);
-    put_counts(stream, reply);
+    put_counts(keys, stream, 2, reply)?;
     let entries = stream.range(keys, Id::ZERO..=Id::MAX, Order::Ascending);
     put_entries(field(reply, "entries"), entries.take(count))?;
     put_all(field(reply, "groups"), stream.groups(keys), |reply, group| {
-        reply.map(7);
+        reply.map(7 + usize::from(is_redis_8));
         field(reply, "name").bulk(&group.name);
         put_progress(keys, stream, &group, reply);
         put_pending(reply, &group, None)?;
@@ -175,9 +190,12 @@ fn full(keys: &Keys<'_, '_>, stream: &Stream, count: usize, reply: &mut ReplyWri
             field(reply, "consumers"),
             stream.consumers(keys, &group),
             |reply, consumer| {
-                reply.map(4);
+                reply.map(4 + usize::from(is_redis_8));
                 field(reply, "name").bulk(&consumer.name);
                 field(reply, "seen-time").length(consumer.seen_ms);
+                if is_redis_8 {
+                    field(reply, "active-time").int(consumer.active_ms.map_or(-1, u64::cast_signed));
+                }
                 put_pending(reply, &group, Some(&consumer))
             },
         )
@@ -197,10 +215,16 @@ fn groups(keys: &Keys<'_, '_>, stream: &Stream, reply: &mut ReplyWriter) -> Done
 
 fn consumers(keys: &Keys<'_, '_>, stream: &Stream, group: &Group, reply: &mut ReplyWriter) -> Done {
     put_all(reply, stream.consumers(keys, group), |reply, consumer| {
-        reply.map(3);
+        reply.map(3 + usize::from(keys.follows_redis_8()));
         field(reply, "name").bulk(&consumer.name);
         field(reply, "pending").length(consumer.pending.len());
         field(reply, "idle").length(keys.now_ms().saturating_sub(consumer.seen_ms));
+        if keys.follows_redis_8() {
+            let inactive_ms = consumer
+                .active_ms
+                .map(|at_ms| keys.now_ms().saturating_sub(at_ms));
+            field(reply, "inactive").int(inactive_ms.map_or(-1, u64::cast_signed));
+        }
         Ok(())
     })
 }

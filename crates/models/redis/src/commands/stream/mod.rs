@@ -2,12 +2,14 @@
 
 pub(super) mod entries;
 pub(super) mod group;
+pub(super) mod idempotence;
 mod ids;
 pub(super) mod info;
-pub(super) mod newer;
 pub(super) mod pending;
 pub(super) mod read;
 pub(super) mod references;
+pub(super) mod release;
+pub(super) mod replay;
 mod trim;
 
 use bytes::Bytes;
@@ -31,6 +33,10 @@ fn put_id(reply: &mut ReplyWriter, id: Id) {
 
 fn put_entry(reply: &mut ReplyWriter, id: Id, fields: Bytes) -> Done {
     reply.array(2);
+    put_id_and_fields(reply, id, fields)
+}
+
+fn put_id_and_fields(reply: &mut ReplyWriter, id: Id, fields: Bytes) -> Done {
     put_id(reply, id);
     let (array, mut count) = (reply.open_array(), 0);
     for string in decode_elements(fields) {
@@ -120,7 +126,13 @@ fn consumer_or_new(
 ) -> Result<Consumer, Stop> {
     check_name(name)?;
     let found = stream.consumer(keys, group, name)?;
-    Ok(found.unwrap_or_else(|| Consumer::new(group, name.clone(), keys.now_ms())))
+    let active_ms = (!keys.follows_redis_8()).then(|| keys.now_ms());
+    Ok(found.unwrap_or_else(|| Consumer::new(group, name.clone(), keys.now_ms(), active_ms)))
+}
+
+/// The delivery count after one more delivery. XNACK's FATAL sets the greatest one, which stays.
+fn counted_up(keys: &Keys<'_, '_>, count: u64) -> u64 {
+    count.wrapping_add((!keys.follows_redis_8() || count != i64::MAX.unsigned_abs()).into())
 }
 
 /// Writes back a stream with a changed group, and optionally a changed consumer.

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
-use super::{close_group, consumer_or_new, ids, open_group, put_all, put_entry, put_id};
-use crate::collections::stream::{Consumer, Delivery, Group, Id, Stream};
+use super::{close_group, consumer_or_new, counted_up, ids, open_group, put_all, put_entry, put_id};
+use crate::collections::stream::{Consumer, Group, Id, Stream};
 use crate::commands::limits::check_reply;
 use crate::commands::{Args, Done, Failure, Function, commands};
 use crate::keys::Keys;
@@ -33,6 +33,7 @@ commands! {
               [RETRYCOUNT count:int] [FORCE] [JUSTID] [LASTID id]" => claim {
         arity: -6, flags: "write fast", keys: &[key(1, "RW update")], tips: "nondeterministic_output",
         returns_data: Always, order: Announces,
+        corrections: &[Redis8Behavior],
         feature: Queues, since: "5.0.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 
@@ -41,6 +42,7 @@ commands! {
     "xautoclaim" "key group consumer min-idle-time start [COUNT count:int] [JUSTID]" => claim_idle {
         arity: -6, flags: "write fast", keys: &[key(1, "RW delete")], tips: "nondeterministic_output",
         returns_data: Always, order: Announces,
+        corrections: &[Redis8Behavior],
         feature: Queues, since: "6.2.0", complexity: "O(N), N being the number of entries that are read or changed",
     }
 }
@@ -64,11 +66,6 @@ fn acknowledge(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter
     }
     reply.length(count);
     Ok(())
-}
-
-/// Saturates, because this leader's clock may be behind the one that timestamped the delivery.
-fn idle_ms(delivery: &Delivery, now_ms: u64) -> u64 {
-    now_ms.saturating_sub(delivery.at_ms)
 }
 
 fn not_negative(number: i64) -> u64 {
@@ -103,13 +100,15 @@ fn list(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
         return Ok(());
     }
     let pending = stream.deliveries(keys, &group, consumer.as_ref(), ids);
-    let pending =
-        pending.filter(|one| !matches!(one, Ok((_, delivery)) if idle_ms(delivery, now_ms) < least_ms));
+    let pending = pending.filter(|one| !matches!(one, Ok((_, delivery)) if delivery.consumer.is_some() && delivery.idle_ms(now_ms) < least_ms));
     put_all(reply, pending.take(count), |reply, (id, delivery)| {
         reply.array(4);
         put_id(reply, id);
-        reply.bulk(&delivery.consumer);
-        reply.length(idle_ms(&delivery, now_ms));
+        reply.bulk(delivery.consumer.as_deref().unwrap_or_default());
+        match delivery.consumer {
+            Some(_) => reply.length(delivery.idle_ms(now_ms)),
+            None => reply.int(-1),
+        }
         reply.int(delivery.count.cast_signed());
         Ok(())
     })
@@ -180,8 +179,12 @@ impl Claim {
     }
 
     /// The time and delivery count to store for an entry that was delivered `before` times.
-    fn delivery(&self, before: u64) -> (u64, u64) {
-        let counted = before.wrapping_add((!self.ids_only).into());
+    fn delivery(&self, keys: &Keys<'_, '_>, before: u64) -> (u64, u64) {
+        let counted = if self.ids_only {
+            before
+        } else {
+            counted_up(keys, before)
+        };
         (self.at_ms, self.count.unwrap_or(counted))
     }
 
@@ -230,17 +233,24 @@ fn claim(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
             continue;
         };
         let before = match stream.delivery(keys, &group, id)? {
-            Some(delivery) if idle_ms(&delivery, now_ms) >= least_ms => delivery.count,
+            Some(delivery) if delivery.consumer.is_none() || delivery.idle_ms(now_ms) >= least_ms => {
+                delivery.count
+            }
             None if claim.is_forced => 1,
             _ => continue,
         };
-        stream.deliver(keys, (&mut group, &mut consumer), id, claim.delivery(before))?;
+        stream.deliver(
+            keys,
+            (&mut group, &mut consumer),
+            id,
+            claim.delivery(keys, before),
+        )?;
         claim.put(reply, id, fields)?;
         claimed += 1;
     }
     reply.close(array, claimed);
-    if claimed > 0 || is_changed {
-        close_group(keys, key, opened, group, to_save(consumer, claimed, now_ms))?;
+    if claimed > 0 || is_changed || keys.follows_redis_8() {
+        close_group(keys, key, opened, group, to_save(keys, consumer, claimed))?;
     }
     Ok(())
 }
@@ -274,10 +284,10 @@ fn claim_idle(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter)
         }
         match stream.entry(keys, id)? {
             None => gone.push(id),
-            Some(_) if idle_ms(&delivery, now_ms) < least_ms => {}
+            Some(_) if delivery.consumer.is_some() && delivery.idle_ms(now_ms) < least_ms => {}
             Some(fields) => {
                 claim.put(&mut entries, id, fields)?;
-                claimed.push((id, claim.delivery(delivery.count)));
+                claimed.push((id, claim.delivery(keys, delivery.count)));
             }
         }
     }
@@ -293,8 +303,8 @@ fn claim_idle(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter)
     for (id, delivery) in &claimed {
         stream.deliver(keys, (&mut group, &mut consumer), *id, *delivery)?;
     }
-    if !claimed.is_empty() || !gone.is_empty() {
-        let consumer = to_save(consumer, claimed.len(), now_ms);
+    if !claimed.is_empty() || !gone.is_empty() || keys.follows_redis_8() {
+        let consumer = to_save(keys, consumer, claimed.len());
         close_group(keys, key, opened, group, consumer)?;
     }
     Ok(())
@@ -322,11 +332,12 @@ fn idle_options(args: &Args<'_>) -> Result<(u64, bool), Failure> {
     Ok((count, ids_only))
 }
 
-/// The consumer, if it must be saved. Only claiming something updates its seen time or creates it. An
+/// The consumer, if it must be saved. In Redis 7.0 only claiming something updates its seen time or creates it. An
 /// existing one may still have lost pending entries that were deleted.
-fn to_save(mut consumer: Consumer, claimed: usize, now_ms: u64) -> Option<Consumer> {
-    if claimed > 0 {
-        consumer.seen_ms = now_ms;
+fn to_save(keys: &Keys<'_, '_>, mut consumer: Consumer, claimed: usize) -> Option<Consumer> {
+    let is_seen = claimed > 0 || keys.follows_redis_8();
+    if is_seen {
+        consumer.note_request(keys, claimed > 0);
     }
-    (claimed > 0 || !consumer.is_new).then_some(consumer)
+    (is_seen || !consumer.is_new).then_some(consumer)
 }

@@ -32,21 +32,31 @@ pub(super) struct Trim {
     references: Option<References>,
 }
 
+/// The position of the first argument of XADD or XTRIM that is no option of Redis 7.0, nor one of `more`.
+fn end_of_options(args: &dyn Words, more: &[&str]) -> usize {
+    let is_one = |at, options: &[&str]| options.iter().any(|option| args.is(at, option));
+    let mut at = 2;
+    loop {
+        if is_one(at, &["maxlen", "minid", "limit"]) {
+            at += 2 + usize::from(is_one(at + 1, &["~", "="]));
+        } else if args.is(at, "nomkstream") || is_one(at, more) {
+            at += 1;
+        } else {
+            return at;
+        }
+    }
+}
+
 /// Whether XADD or XTRIM has one of the [`References`] options. After the id, such a word is data.
 pub(super) fn has_references(args: &dyn Words) -> bool {
-    let mut at = 2;
-    while ["nomkstream", "maxlen", "minid", "limit"]
-        .iter()
-        .any(|option| args.is(at, option))
-    {
-        let has_sign = args.is(at + 1, "~") || args.is(at + 1, "=");
-        at += if args.is(at, "nomkstream") {
-            1
-        } else {
-            2 + usize::from(has_sign)
-        };
-    }
+    let at = end_of_options(args, &[]);
     at < args.count() && References::parse(args.word(at)).is_some()
+}
+
+/// Whether XADD has IDMP or IDMPAUTO.
+pub(super) fn has_producer(args: &dyn Words) -> bool {
+    let at = end_of_options(args, &["keepref", "delref", "acked"]);
+    args.is(at, "idmp") || args.is(at, "idmpauto")
 }
 
 impl Trim {
@@ -59,7 +69,7 @@ impl Trim {
     ) -> Result<usize, Failure> {
         let count = |at, otherwise| u64::try_from(args.int(at)?).map_err(|_| Failure::new(otherwise));
         let by_length = args.is(at, "maxlen");
-        if keys.is_corrected
+        if keys.is_corrected()
             && self.references.is_none()
             && let Some(named) = References::parse(args.get(at)?)
         {

@@ -298,7 +298,10 @@ impl Listening {
     fn take_reads(&self, io: &mut impl WorkerIo, publications: &[Publication]) {
         let reads = publications.iter().filter_map(|publication| match publication {
             Publication::Read { client, key } => Some((*client, key)),
-            Publication::Message { .. } | Publication::KeyEvent { .. } | Publication::Overdue(_) => None,
+            Publication::Message { .. }
+            | Publication::KeyEvent { .. }
+            | Publication::FieldEvent { .. }
+            | Publication::Overdue(_) => None,
         });
         if self.sources.is_some()
             && let Some((client, _)) = reads.clone().next()

@@ -144,7 +144,7 @@ fn write_keys(keys: &KeySpec, writer: &mut Writer<'_>) {
         Find::Range { last, step } => range(if last > 0 { last - keys.at } else { last }, step, 0),
         Find::After(_) => range(0, 1, 0),
         Find::Streams => range(-1, 1, 2),
-        Find::Counted => ("keynum", [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]),
+        Find::Counted { step } => ("keynum", [("keynumidx", 0), ("firstkey", 1), ("keystep", step)]),
         Find::Unknown(_) => {
             for part in ["begin_search", "find_keys"] {
                 writer.bulk(part.as_bytes());

@@ -18,7 +18,7 @@ use quorate_storage::engine::{Engine, EngineError, View};
 use self::call::{call, counted, position};
 use super::{name_restore, stream, writer};
 use crate::collections::stream::Stream;
-use crate::commands::stream::newer;
+use crate::commands::stream::replay::add_or_trim;
 use crate::commands::{Args, Done, Failure, Stop};
 use crate::keys::Keys;
 use crate::layout::{
@@ -138,7 +138,7 @@ impl<E: Engine> Replay<E> {
         let mut keys = Keys::for_write(&mut txn, SPACE, time, &mut generations, self.seed);
         (keys.database, keys.location) = (1, Location::Unsharded(SPACE, wanted[0]));
         match name.as_str() {
-            "xadd" | "xtrim" => self.is_in_doubt = newer::add_or_trim(&mut keys, args)?,
+            "xadd" | "xtrim" => self.is_in_doubt = add_or_trim(&mut keys, args)?,
             _ => dispatch(&mut keys, &name, Args(&words), &mut self.has_field_deadlines)?,
         }
         let batch = txn.into_batch();
@@ -207,7 +207,6 @@ impl<E: Engine> Replay<E> {
                 if is_timed {
                     hashes::write(keys, &key, bytes, &mut drain)?;
                 } else if stored.kind == Kind::Stream {
-                    newer::drop_nameless(keys, &key)?;
                     let value = keys.read::<Stream>(&key)?;
                     stream::write_long(keys, &value, bytes, &mut drain)?;
                 } else {
@@ -241,6 +240,7 @@ fn counts_from_now(name: &str, args: Args<'_>) -> bool {
         "getex" => is_relative(2),
         "set" => is_relative(3),
         "cas" => is_relative(4),
+        "increx" => is_relative(2),
         "msetex" => counted(args, 1, 2).is_ok_and(|pairs| is_relative(2 + pairs.len())),
         _ => name.starts_with('x'),
     }
@@ -251,15 +251,12 @@ fn dispatch(keys: &mut Keys<'_, '_>, name: &str, args: Args<'_>, has_field_deadl
         "set" => strings::if_condition_holds(keys, "set", args, 3),
         "delex" => strings::if_condition_holds(keys, "del", args, 2),
         "msetex" => strings::set_many(keys, args),
-        "bitop" => strings::combine_bits(keys, args),
         "hset" | "hmset" | "hdel" | "hgetdel" | "hsetex" | "hpexpireat" | "hpersist" => {
             hashes::run(keys, name, args, has_field_deadlines)
         }
         // No server logs these, and they would not see the deadlines that `hashes` keeps.
         "hexpire" | "hpexpire" | "hexpireat" | "hgetex" => Err(Failure::UNKNOWN_COMMAND.into()),
-        "zunionstore" | "zinterstore" => sorted_sets::combine(keys, args),
         "geosearchstore" => sorted_sets::search(keys, args),
-        "xnack" => newer::hand_back(keys, args),
         // These commands only change how a value is encoded, or the ids by which producers avoid duplicates.
         "pfdebug" | "xcfgset" | "xidmprecord" => Ok(()),
         _ => call(keys, &[args.0]).map(drop),

@@ -1,47 +1,14 @@
-//! Replays the sorted set commands of newer Redis and Valkey versions, whose options this crate lacks.
-
-use std::collections::BTreeMap;
+//! Replays Valkey's searches in a polygon, which this crate lacks.
 
 use bytes::Bytes;
 use quorate_proto::Token;
 
 use super::call::{call, counted, position};
-use crate::collections::{Set, SortedSet};
+use crate::collections::SortedSet;
 use crate::commands::dump::{Value, put};
 use crate::commands::{Args, Done, Failure};
 use crate::keys::Keys;
-use crate::layout::Kind;
-use crate::text::decimal;
 use crate::txn::Order;
-
-/// ZUNIONSTORE and ZINTERSTORE. With Redis's `AGGREGATE COUNT` a score is the sum of the weights of the member's sources.
-pub(super) fn combine(keys: &mut Keys<'_, '_>, args: Args<'_>) -> Done {
-    let sources = counted(args, 2, 1)?;
-    let option = |word| position(args, 3 + sources.len(), &[word]);
-    if option("count").is_none() {
-        return call(keys, &[args.0]).map(drop);
-    }
-    let mut found: BTreeMap<Bytes, (usize, f64)> = BTreeMap::new();
-    for (number, key) in sources.iter().enumerate() {
-        let weight = option("weights").map_or(Ok(1.0), |at| args.float(at + 1 + number))?;
-        let (set, sorted);
-        let members = if keys.find(key)?.is_some_and(|stored| stored.kind == Kind::Set) {
-            set = keys.read::<Set>(key)?;
-            &set.0
-        } else {
-            sorted = keys.read::<SortedSet>(key)?;
-            sorted.members()
-        };
-        for member in members.iter(keys) {
-            let (count, sum) = found.entry(member?.0).or_default();
-            *count += 1;
-            *sum = Some(*sum + weight).filter(|sum| !sum.is_nan()).unwrap_or(0.0);
-        }
-    }
-    found.retain(|_, (count, _)| *count == sources.len() || args.is(0, "zunionstore"));
-    let scored = found.into_iter().map(|(member, (_, sum))| (member, sum));
-    put(keys, args.get(1)?, Value::SortedSet(scored.collect()))
-}
 
 /// GEOSEARCHSTORE, which in Valkey also has `BYPOLYGON count longitude latitude...`.
 pub(super) fn search(keys: &mut Keys<'_, '_>, args: Args<'_>) -> Done {
@@ -62,7 +29,7 @@ pub(super) fn search(keys: &mut Keys<'_, '_>, args: Args<'_>) -> Done {
     for (member, score) in all {
         let place = call(keys, &[&["geopos".into(), source.clone(), member.clone()]])?;
         let degrees = Vec::from_iter(place.tokens().filter_map(|token| match token {
-            Token::Number(text) => decimal::argument(&text),
+            Token::Double(degrees) => Some(degrees),
             _ => None,
         }));
         if matches!(degrees[..], [x, y] if contains(&corners, x, y)) {
