@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use quorate_api::ordered::Call;
 use quorate_api::{Audit, Outcome, Request, who};
-use quorate_grpc::{Ending, Map, Node, Pending, Socket, Unknown};
+use quorate_grpc::{Disk, Ending, Map, Node, Pending, Socket, Unknown};
 use quorate_proto::KeySpace;
 use quorate_resp::Diagnosis;
 use tokio::net::{TcpListener, TcpStream};
@@ -36,6 +36,8 @@ use crate::{clock, descriptors};
 const CONNECTIONS_MAX: usize = 2048;
 /// The most typed calls in progress. Further calls wait.
 const UNDER_WAY_MAX: usize = 512;
+/// The most temporary files for large responses. They also never take more than 1/32 of the open file limit.
+const FILES_MAX: usize = 256;
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// After the workers have ended, how long a thread may take to send their last answers.
 const LAST_WRITES_MAX: Duration = Duration::from_millis(100);
@@ -83,6 +85,11 @@ pub(crate) fn spawn(
         diagnosis: Arc::clone(diagnosis),
         serves_plain: config.security.serves_plain(),
         permits: Semaphore::new(descriptors::share(CONNECTIONS_MAX, 16)),
+    });
+    shared.grpc.memory.overflow_to(Disk {
+        directory: config.data.clone(),
+        reserved_bytes: config.low_space_bytes,
+        files_max: descriptors::share(FILES_MAX, 32),
     });
     let mut listeners = Vec::new();
     for port in &config.grpc {

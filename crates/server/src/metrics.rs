@@ -140,6 +140,11 @@ impl Exposition {
             "Memory of gRPC messages over 1 KiB that are under way.",
             grpc.memory.used_bytes() as f64,
         );
+        self.value(
+            "quorate_grpc_temporary_file_bytes",
+            "Disk space of large gRPC responses that are under way.",
+            grpc.memory.file_bytes() as f64,
+        );
         let name = "quorate_grpc_call_duration_seconds";
         self.head(
             name,

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use prost::encoding::{self, DecodeContext, WireType, encode_key, encode_varint};
+use prost::encoding::{self, DecodeContext};
 use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
@@ -14,6 +14,7 @@ use crate::errors::final_refusal;
 use crate::inbox::Inbox;
 use crate::methods;
 use crate::outbox::Outbox;
+use crate::reply::Reply;
 use crate::session::Session;
 use crate::status::malformed;
 
@@ -35,7 +36,7 @@ struct Ended {
     id: u64,
     /// The method's number and its response. A call in a batch has no gRPC status; clients treat a missing response as
     /// an unknown outcome.
-    response: Option<(u32, Bytes)>,
+    response: Option<(u32, Reply)>,
 }
 
 pub(crate) async fn serve(
@@ -60,13 +61,13 @@ pub(crate) async fn serve(
                 None => is_open = false,
             },
             Some(first) = running.join_next() => {
-                let (mut batch, mut next) = (Vec::new(), Some(first));
+                let (mut batch, mut next) = (Reply::default(), Some(first));
                 while let Some(joined) = next {
                     let ended = joined.map_err(|error| Status::internal(error.to_string()))??;
-                    ended.write(&mut batch);
-                    next = if batch.len() < BATCH_BYTES { running.try_join_next() } else { None };
+                    batch.append(ended.encode());
+                    next = if batch.bytes() < BATCH_BYTES { running.try_join_next() } else { None };
                 }
-                outbox.send(batch.into_boxed_slice().into()).await?;
+                outbox.reply(batch).await?;
             }
         }
     }
@@ -92,7 +93,7 @@ async fn run(session: Arc<Session>, id: u64, mut call: Bytes) -> Result<Ended, S
                 return Err(status);
             }
             Err(status) if status.code() == Code::InvalidArgument => {
-                Some((number, final_refusal(status.message()).into()))
+                Some((number, Reply::encoded(final_refusal(status.message()))))
             }
             Err(_) => None,
         },
@@ -100,20 +101,13 @@ async fn run(session: Arc<Session>, id: u64, mut call: Bytes) -> Result<Ended, S
     Ok(Ended { id, response })
 }
 
-/// Encodes the call's part of a `BatchCommandsResponse`.
 impl Ended {
-    fn response_bytes(&self) -> usize {
-        self.response.as_ref().map_or(0, |(number, response)| {
-            encoding::bytes::encoded_len(*number, response)
-        })
-    }
-
-    fn write(&self, out: &mut Vec<u8>) {
-        encode_key(1, WireType::LengthDelimited, out);
-        encode_varint(self.response_bytes() as u64, out);
-        if let Some((number, response)) = &self.response {
-            encoding::bytes::encode(*number, response, out);
-        }
-        encoding::uint64::encode(2, &self.id, out);
+    /// The call's part of a `BatchCommandsResponse`.
+    fn encode(self) -> Reply {
+        let response = self.response.map(|(number, response)| response.nested(number));
+        let (mut fields, mut id) = (response.unwrap_or_default().nested(1), Vec::new());
+        encoding::uint64::encode(2, &self.id, &mut id);
+        fields.append(Reply::encoded(id));
+        fields
     }
 }

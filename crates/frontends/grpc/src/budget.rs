@@ -3,15 +3,18 @@
 //! A message that exceeds a limit is refused, not queued. If it waited, its bytes would fill the connection's flow
 //! control window, and block the very messages whose memory it waits for.
 
-use std::sync::Arc;
+use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::Status;
 
+use crate::temp_file::{Disk, DiskUsage};
+
 const NODE_BYTES_MAX: usize = 256 << 20;
-/// Enough for the largest response, both as pairs and encoded.
+/// Enough for several of the largest requests, or for a few responses that cannot go to a temporary file.
 const CONNECTION_BYTES_MAX: usize = 96 << 20;
 /// Messages up to this size are not charged. The limit on concurrent calls bounds their memory.
 const FREE_BYTES_MAX: usize = 1024;
@@ -23,6 +26,8 @@ const LONG_ANSWERS_MAX: usize = 2;
 pub struct Memory {
     used: AtomicUsize,
     long_answers: Semaphore,
+    disk: OnceLock<Disk>,
+    disk_usage: DiskUsage,
 }
 
 impl Memory {
@@ -31,6 +36,17 @@ impl Memory {
     pub fn used_bytes(&self) -> usize {
         self.used.load(Relaxed)
     }
+
+    /// Lets large responses continue in temporary files. Only the first call has an effect.
+    pub fn overflow_to(&self, disk: Disk) {
+        self.disk.get_or_init(|| disk);
+    }
+
+    /// The current size of the temporary files.
+    #[must_use]
+    pub fn file_bytes(&self) -> usize {
+        self.disk_usage.bytes.load(Relaxed)
+    }
 }
 
 impl Default for Memory {
@@ -38,6 +54,8 @@ impl Default for Memory {
         Self {
             used: AtomicUsize::new(0),
             long_answers: Semaphore::new(LONG_ANSWERS_MAX),
+            disk: OnceLock::new(),
+            disk_usage: DiskUsage::default(),
         }
     }
 }
@@ -46,6 +64,7 @@ impl Default for Memory {
 pub(crate) struct Budget {
     node: Arc<Memory>,
     used: AtomicUsize,
+    disk_usage: DiskUsage,
 }
 
 impl Budget {
@@ -53,6 +72,7 @@ impl Budget {
         Arc::new(Self {
             node,
             used: AtomicUsize::new(0),
+            disk_usage: DiskUsage::default(),
         })
     }
 
@@ -83,6 +103,22 @@ impl Budget {
             }),
             None => buffer,
         })
+    }
+
+    /// Whether a response that could go to a temporary file may stay in memory. Three quarters of each limit are left to
+    /// other messages, so clients that read slowly cannot cause their refusal.
+    pub(crate) fn has_spare_memory(&self) -> bool {
+        self.used.load(Relaxed) < CONNECTION_BYTES_MAX / 4 && self.node.used_bytes() < NODE_BYTES_MAX / 4
+    }
+
+    pub(crate) fn disk(&self) -> io::Result<&Disk> {
+        let missing = || io::Error::other("the node has no directory for temporary files");
+        self.node.disk.get().ok_or_else(missing)
+    }
+
+    /// The connection's temporary files, and the node's.
+    pub(crate) fn disk_usage(&self) -> [&DiskUsage; 2] {
+        [&self.disk_usage, &self.node.disk_usage]
     }
 
     /// Waits for a permit to make a call with a long answer.

@@ -1,55 +1,25 @@
-//! Connects tonic and prost. tonic sees every message as plain bytes, so its generic code is compiled once for all
+//! Connects tonic and prost. tonic sees every request as plain bytes, so its generic code is compiled once for all
 //! methods.
 
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, Bytes};
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
-use quorate_proto::ordered::BATCH_KEYS_MAX;
-use tonic::Status;
-use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::codec::{BufferSettings, CompressionEncoding, DecodeBuf, Decoder};
+use tonic::metadata::MetadataValue;
+use tonic::{Status, Streaming};
 
 use crate::budget::Budget;
 use crate::status::malformed;
 
 /// Limits the fields of a message, because a two-byte field can take forty times as much memory once decoded.
-const FIELDS_MAX: usize = 4 * BATCH_KEYS_MAX;
+const FIELDS_MAX: usize = 1 << 18;
 /// A buffer serves one message, and most are short.
 const BUFFER_BYTES: usize = 256;
 
-/// A codec that passes messages through unchanged, and charges requests to the memory budget.
-#[derive(Clone)]
+/// A decoder that passes requests through unchanged, and charges them to the memory budget.
 pub(crate) struct Verbatim(pub(crate) Arc<Budget>);
-
-impl Codec for Verbatim {
-    type Encode = Bytes;
-    type Decode = Bytes;
-    type Encoder = Self;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> Self {
-        self.clone()
-    }
-
-    fn decoder(&mut self) -> Self {
-        self.clone()
-    }
-}
-
-impl Encoder for Verbatim {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn encode(&mut self, message: Bytes, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        out.put_slice(&message);
-        Ok(())
-    }
-
-    fn buffer_settings(&self) -> BufferSettings {
-        BufferSettings::new(BUFFER_BYTES, 0)
-    }
-}
 
 impl Decoder for Verbatim {
     type Item = Bytes;
@@ -62,6 +32,29 @@ impl Decoder for Verbatim {
     fn buffer_settings(&self) -> BufferSettings {
         BufferSettings::new(BUFFER_BYTES, 0)
     }
+}
+
+/// Receives the request of a unary call.
+pub(crate) async fn only_request(
+    request: http::Request<impl http_body::Body<Data = Bytes, Error = Status> + Send + 'static>,
+    budget: &Arc<Budget>,
+    bytes_max: usize,
+) -> Result<Bytes, Status> {
+    let encoding = match request.headers().get("grpc-encoding").map(|name| name.as_bytes()) {
+        None | Some(b"identity") => None,
+        Some(b"gzip") => Some(CompressionEncoding::Gzip),
+        Some(_) => {
+            let mut status = Status::unimplemented("requests may be compressed with gzip only");
+            let accepted = MetadataValue::from_static("gzip,identity");
+            status.metadata_mut().insert("grpc-accept-encoding", accepted);
+            return Err(status);
+        }
+    };
+    let decoder = Verbatim(Arc::clone(budget));
+    let mut messages = Streaming::new_request(decoder, request.into_body(), encoding, Some(bytes_max));
+    let message = messages.message().await?;
+    messages.trailers().await?;
+    message.ok_or_else(|| Status::internal("the call has no request"))
 }
 
 pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
@@ -77,8 +70,8 @@ fn check_fields(mut message: &[u8]) -> Result<(), Status> {
         let (tag, kind) = decode_key(&mut message).map_err(malformed)?;
         skip_field(kind, tag, &mut message, DecodeContext::default()).map_err(malformed)?;
     }
-    Err(Status::resource_exhausted(format!(
-        "a call may have at most {BATCH_KEYS_MAX} keys"
+    Err(Status::invalid_argument(format!(
+        "a request may have at most {FIELDS_MAX} keys and other fields"
     )))
 }
 

@@ -14,14 +14,12 @@ use quorate_proto::KeySpace;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use tonic::codec::CompressionEncoding;
-use tonic::server::{Grpc, UnaryService};
 use tonic::{Code, Status};
 
 use crate::budget::{Budget, Memory};
-use crate::codec::Verbatim;
+use crate::codec::only_request;
 use crate::inbox::{Inbox, Metered};
-use crate::methods::{self, Method, Route};
+use crate::methods::{self, Route};
 use crate::outbox::Outbox;
 use crate::session::{Node, Pending, Session};
 use crate::{batch, fields, health, scheduler, timestamps};
@@ -166,13 +164,13 @@ async fn call(
     let request = request.map(|stream| Metered::new(stream, Arc::clone(&session.budget), bytes_max));
     let stream: Pending<'_, _> = match route {
         Route::Unary(method) => {
-            let mut grpc = Grpc::new(Verbatim(Arc::clone(&session.budget)))
-                .accept_compressed(CompressionEncoding::Gzip)
-                .max_decoding_message_size(bytes_max);
-            let response = outbox
-                .unless_cancelled(pin!(grpc.unary(Unary(session, method), request)))
-                .await?;
-            return outbox.answer(response).await;
+            let reply = async {
+                let request = only_request(request, &session.budget, bytes_max).await?;
+                method.run(session, request).await
+            };
+            let reply = outbox.unless_cancelled(pin!(reply)).await??;
+            outbox.reply(reply).await?;
+            return outbox.end(Status::ok(""));
         }
         Route::Batch => Box::pin(batch::serve(session, Inbox::new(session, request), outbox)),
         Route::Timestamps => Box::pin(timestamps::serve(session, Inbox::new(session, request), outbox)),
@@ -188,18 +186,6 @@ async fn call(
         return Err(Status::unavailable("the node is shutting down"));
     }
     outbox.end(Status::ok(""))
-}
-
-struct Unary<'a>(&'a Session, &'static Method);
-
-impl<'a> UnaryService<Bytes> for Unary<'a> {
-    type Response = Bytes;
-    type Future = Pending<'a, Result<tonic::Response<Bytes>, Status>>;
-
-    fn call(&mut self, request: tonic::Request<Bytes>) -> Self::Future {
-        let (session, method, request) = (self.0, self.1, request.into_inner());
-        Box::pin(async move { method.run(session, request).await.map(tonic::Response::new) })
-    }
 }
 
 #[cfg(test)]

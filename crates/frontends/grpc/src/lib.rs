@@ -9,12 +9,13 @@
 //! | `inbox`, `outbox`, `codec` | connect tonic to HTTP/2 and to prost |
 //! | `budget`, `timer` | memory limits for messages; metrics |
 //! | `methods`, `fields` | the table of calls; the table of their fields, which every request is checked against |
-//! | `raw`, `txn`, `pessimistic`, `tinykv` | calls on keys |
+//! | `raw`, `txn`, `scan`, `pessimistic`, `tinykv` | calls on keys |
 //! | `delete_range`, `split` | calls that delete a range, with their audit lines; calls that split regions |
 //! | `batch` | many calls on keys in one stream |
 //! | `scheduler`, `timestamps`, `health` | the placement driver (PD), its timestamp oracle, and health checks |
 //! | `safe_point`, `etcd` | PD's calls on garbage collection; what clients need of the etcd in PD |
-//! | `scope` | checks a call's region, and works through a range in pages |
+//! | `scope`, `pages` | checks a call's region and divides large writes; reads ranges and keys in pages |
+//! | `reply`, `temp_file` | responses of any size, in bounded memory |
 //! | `errors`, `status` | the errors of a call, and how a response reports them |
 //! | `session`, `map` | a connection's access to its node; the regions and stores |
 //! | `messages` | generated from `proto/` |
@@ -33,14 +34,18 @@ mod map;
 mod messages;
 mod methods;
 mod outbox;
+mod pages;
 mod pessimistic;
 mod raw;
+mod reply;
 mod safe_point;
+mod scan;
 mod scheduler;
 mod scope;
 mod session;
 mod split;
 mod status;
+mod temp_file;
 mod timer;
 mod timestamps;
 mod tinykv;
@@ -50,4 +55,5 @@ pub use budget::Memory;
 pub use connection::{Socket, serve};
 pub use map::{Map, Reach};
 pub use session::{Node, Pending, Unknown};
+pub use temp_file::Disk;
 pub use timer::Ending;

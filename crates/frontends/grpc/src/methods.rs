@@ -5,12 +5,13 @@ use bytes::Bytes;
 use quorate_api::ordered::Call;
 use tonic::Status;
 
-use crate::codec::{decode, encode};
+use crate::codec::decode;
 use crate::errors::{Error, Refusals};
 use crate::fields::{Checked, Fields};
+use crate::reply::Reply;
 use crate::session::{Pending, Session, Unknown};
 use crate::timer::{Ending, Timer};
-use crate::{delete_range, etcd, health, pessimistic, raw, safe_point, scheduler, split, tinykv, txn};
+use crate::{delete_range, etcd, health, pessimistic, raw, safe_point, scan, scheduler, split, tinykv, txn};
 
 pub(crate) enum Route {
     Unary(&'static Method),
@@ -28,7 +29,7 @@ pub(crate) struct Method {
     /// `None` if the method is refused whatever its request says.
     fields: Option<&'static Fields>,
     refusals: Refusals,
-    handler: fn(&Session, Bytes) -> Pending<'_, Result<Bytes, Error>>,
+    handler: fn(&Session, Bytes) -> Pending<'_, Result<Reply, Error>>,
 }
 
 macro_rules! methods {
@@ -39,7 +40,7 @@ macro_rules! methods {
             fields: Some(fields_of(&$handler)),
             refusals: Refusals::$refusals,
             handler: |session, request| Box::pin(async move {
-                Ok(encode(&$handler(session, decode(request)?).await?))
+                Ok(Reply::from($handler(session, decode(request)?).await?))
             }),
         }),*]
     };
@@ -68,7 +69,7 @@ static STORE: &[Method] = methods! {
     RawPut, 15, Text, raw::put;
     RawDelete, 17, Text, raw::delete;
     KvGet, 1, Keys, txn::get;
-    KvScan, 2, Pairs, txn::scan;
+    KvScan, 2, Pairs, scan::txn;
     KvCommit, 4, Keys, txn::commit;
     KvBatchRollback, 8, Keys, txn::rollback;
     KvResolveLock, 10, Keys, txn::resolve;
@@ -81,17 +82,17 @@ static TINYKV: &[Method] = methods! {
 };
 
 static TIKV: &[Method] = methods! {
-    RawBatchGet, 14, Status, raw::batch_get;
+    RawBatchGet, 14, Status, scan::raw_keys;
     RawBatchPut, 16, Text, raw::batch_put;
     RawBatchDelete, 18, Text, raw::batch_delete;
-    RawScan, 19, Status, raw::scan;
+    RawScan, 19, Status, scan::raw;
     RawDeleteRange, 20, Text, delete_range::raw;
-    RawBatchScan, 21, Status, raw::batch_scan;
+    RawBatchScan, 21, Status, scan::raw_ranges;
     RawCompareAndSwap, 0, Text, raw::compare_and_swap;
     KvPrewrite, 3, Keys, txn::prewrite;
     KvCleanup, 6, Keys, txn::cleanup;
-    KvBatchGet, 7, Pairs, txn::batch_get;
-    KvScanLock, 9, Keys, txn::scan_locks;
+    KvBatchGet, 7, Pairs, scan::txn_keys;
+    KvScanLock, 9, Keys, scan::locks;
     KvDeleteRange, 12, Text, delete_range::txn;
     KvPessimisticLock, 23, Keys, pessimistic::lock;
     KVPessimisticRollback, 24, Keys, pessimistic::rollback;
@@ -228,19 +229,19 @@ pub(crate) fn in_batch(session: &Session, number: u32) -> Option<&'static Method
 }
 
 impl Method {
-    async fn handle(&self, session: &Session, request: Bytes) -> Result<Bytes, Error> {
+    async fn handle(&self, session: &Session, request: Bytes) -> Result<Reply, Error> {
         if let Some(fields) = self.fields {
             fields.check(session, &request)?;
         }
         (self.handler)(session, request).await
     }
 
-    pub(crate) async fn run(&self, session: &Session, request: Bytes) -> Result<Bytes, Status> {
+    pub(crate) async fn run(&self, session: &Session, request: Bytes) -> Result<Reply, Status> {
         let timer = Timer::start(session, self.name).with_request(self.fields, request.clone());
         let handled = self
             .handle(session, request)
             .await
-            .and_then(|response| Ok(session.budget.hold(response)?));
+            .and_then(|response| Ok(response.held(&session.budget)?));
         timer.end(match handled {
             Ok(_) => Ending::Ok,
             Err(Error::Region(_)) => Ending::RegionError,
@@ -257,6 +258,6 @@ impl Method {
         {
             error = failed.into();
         }
-        session.budget.hold(error.response(self.refusals)?.into())
+        Reply::encoded(error.response(self.refusals)?).held(&session.budget)
     }
 }

@@ -1,24 +1,30 @@
-//! Sends the responses of a call from tonic to HTTP/2. Each is charged to the memory budget until the client has
-//! received it.
+//! Sends the responses of a call to HTTP/2, no faster than the client reads them. Each is charged to the memory budget
+//! until the client has received it.
 
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 use h2::SendStream;
 use h2::server::SendResponse;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Response};
-use http_body::Body as _;
+use tokio::time::timeout;
 use tonic::Status;
-use tonic::body::Body;
-use tonic::codec::EncodeBody;
 use tonic::metadata::GRPC_CONTENT_TYPE;
 
 use crate::budget::Budget;
-use crate::codec::Verbatim;
+use crate::reply::{Chunk, Reply};
 use crate::status::broken;
+
+/// Short chunks are joined up to this size, which is that of an HTTP/2 frame.
+const FRAME_BYTES: usize = 16 << 10;
+/// How much of a temporary file is read at a time.
+const READ_BYTES: usize = 128 << 10;
+/// A call fails if its client takes nothing for this long, which frees the memory and the file of its response.
+const STALL_MAX: Duration = Duration::from_secs(60);
 
 pub(crate) struct Outbox {
     respond: SendResponse<Bytes>,
@@ -36,16 +42,6 @@ impl Outbox {
         }
     }
 
-    /// Sends the whole response of a unary call, with its status.
-    pub(crate) async fn answer(&mut self, response: Response<Body>) -> Result<(), Status> {
-        let (head, body) = response.into_parts();
-        let sent = self
-            .respond
-            .send_response(Response::from_parts(head, ()), body.is_end_stream());
-        self.stream = Some(sent.map_err(broken)?);
-        self.forward(body).await
-    }
-
     /// Sends the headers, once. Some clients of streams wait for them before their first request.
     pub(crate) fn open(&mut self) -> Result<&mut SendStream<Bytes>, Status> {
         if let Some(ref mut stream) = self.stream {
@@ -58,39 +54,66 @@ impl Outbox {
             .insert(self.respond.send_response(head, false).map_err(broken)?))
     }
 
-    /// Sends one of many responses, as soon as the client has taken the earlier ones.
+    /// Sends an encoded response.
     pub(crate) async fn send(&mut self, message: Bytes) -> Result<(), Status> {
-        let message = self.budget.hold(message)?;
+        self.reply(Reply::encoded(message).held(&self.budget)?).await
+    }
+
+    /// Sends a response that is charged to the budget already. After an error only a part of it may have been sent, so
+    /// the call must end with that status.
+    pub(crate) async fn reply(&mut self, reply: Reply) -> Result<(), Status> {
+        // A gRPC message starts with a compression flag and its length.
+        let mut joined = Vec::with_capacity(FRAME_BYTES.min(5 + reply.bytes()));
+        joined.put_u8(0);
+        joined.put_u32(u32::try_from(reply.bytes()).expect("a response has at most 2 GiB"));
+        for chunk in reply.into_chunks() {
+            match chunk {
+                Chunk::Memory(bytes) if bytes.len() < FRAME_BYTES => {
+                    if joined.len() + bytes.len() > FRAME_BYTES {
+                        self.flush(&mut joined).await?;
+                    }
+                    joined.extend_from_slice(&bytes);
+                }
+                Chunk::Memory(bytes) => {
+                    self.flush(&mut joined).await?;
+                    self.write(bytes).await?;
+                }
+                Chunk::File(file, range) => {
+                    self.flush(&mut joined).await?;
+                    for start in range.clone().step_by(READ_BYTES) {
+                        let read = file.read(start..range.end.min(start + READ_BYTES)).await;
+                        let unreadable =
+                            |error| Status::internal(format!("cannot read a temporary file: {error}"));
+                        self.write(read.map_err(unreadable)?).await?;
+                    }
+                }
+            }
+        }
+        self.flush(&mut joined).await
+    }
+
+    async fn flush(&mut self, joined: &mut Vec<u8>) -> Result<(), Status> {
+        if joined.is_empty() {
+            return Ok(());
+        }
+        let data = self.budget.hold(std::mem::take(joined).into())?;
+        self.write(data).await
+    }
+
+    /// Hands data to HTTP/2, as soon as the client has taken nearly all earlier data.
+    async fn write(&mut self, data: Bytes) -> Result<(), Status> {
         let stream = self.open()?;
         stream.reserve_capacity(1);
         while stream.capacity() == 0 {
-            poll_fn(|context| stream.poll_capacity(context))
+            timeout(STALL_MAX, poll_fn(|context| stream.poll_capacity(context)))
                 .await
+                .map_err(|_| {
+                    Status::deadline_exceeded("timed out waiting for the client to read the response")
+                })?
                 .ok_or_else(cancelled)?
                 .map_err(broken)?;
         }
-        // A new encoder for each message, since an encoder keeps its largest buffer. The client variant adds no
-        // trailers.
-        let codec = Verbatim(Arc::clone(&self.budget));
-        let messages = tokio_stream::once(Ok(message));
-        let body = Body::new(EncodeBody::new_client(codec, messages, None, None));
-        self.forward(body).await
-    }
-
-    async fn forward(&mut self, mut body: Body) -> Result<(), Status> {
-        while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
-            let sent = match frame?.into_data() {
-                Ok(data) => {
-                    let data = self.budget.hold(data)?;
-                    self.open()?.send_data(data, false)
-                }
-                Err(last) => self
-                    .open()?
-                    .send_trailers(last.into_trailers().unwrap_or_default()),
-            };
-            sent.map_err(broken)?;
-        }
-        Ok(())
+        stream.send_data(data, false).map_err(broken)
     }
 
     /// Waits until the client cancels the call or is gone.

@@ -4,37 +4,42 @@
 //! sides, and a call on a range continues in the new region. Either way the client gets what it expects from the region
 //! that it knows.
 
+mod divide;
+mod region;
+
+use std::time::Duration;
+
 use bytes::Bytes;
 use quorate_api::Done;
 use quorate_api::ordered::{Call, ReadFrom};
 use quorate_proto::ordered::{
-    ANSWER_BYTES_MAX, Found, KeyRange, Limit, OrderedAnswer, OrderedError, OrderedRead, OrderedWrite,
-    PessimisticLock, ReadAt, Scan, Stop,
+    BATCH_KEYS_MAX, Found, KeyRange, Limit, OrderedAnswer, OrderedError, OrderedRead, OrderedWrite,
+    PessimisticLock, ReadAt,
 };
 use quorate_proto::{Answer, KeySpace};
+use tokio::sync::SemaphorePermit;
+use tokio::time::{Instant, sleep};
 use tonic::Status;
 
-use crate::budget::Charge;
+use self::region::{Stale, takes_replica};
 use crate::errors::{Error, Subject, key_error, locked};
-use crate::map::{Map, borders};
-use crate::messages::errorpb::{EpochNotMatch, KeyNotInRegion, NotLeader, RegionNotFound, StoreNotMatch};
-use crate::messages::kvrpcpb::{APIVersion, Context, KvPair};
+use crate::map::borders;
+use crate::messages::errorpb::KeyNotInRegion;
+use crate::messages::kvrpcpb::{Context, KvPair};
 use crate::session::Session;
 use crate::status::unexpected_answer;
 
 /// A call with a longer answer waits for a permit, and is then repeated without the limit.
-const SHORT_BYTES_MAX: u32 = 256 << 10;
-/// How many regions an `EpochNotMatch` lists.
-const SUCCESSORS_MAX: u64 = 16;
+pub(crate) const SHORT_BYTES_MAX: u32 = 256 << 10;
+/// How long a raw scan waits for the node's map to catch up with the client's, and how often it looks.
+const MAP_WAIT_MAX: Duration = Duration::from_secs(2);
+const MAP_POLL_EVERY: Duration = Duration::from_millis(10);
 
 pub(crate) struct Scope<'a> {
     session: &'a Session,
     space: KeySpace,
     context: Context,
     keys: KeyRange,
-    /// The memory charges for the pages that are kept for the response.
-    charges: Vec<Charge>,
-    kept_bytes: usize,
 }
 
 impl<'a> Scope<'a> {
@@ -43,21 +48,53 @@ impl<'a> Scope<'a> {
         space: KeySpace,
         context: Option<Context>,
     ) -> Result<Self, Error> {
-        let context = context.unwrap_or_default();
-        if context.api_version == APIVersion::V2 {
-            return Err(Error::invalid("API version 2 (keyspaces) is not supported"));
+        Self::allowing(Stale::Nothing, session, space, context)
+    }
+
+    /// Like [`Self::new`], but the store need not lead the region.
+    pub(crate) fn for_scan(
+        session: &'a Session,
+        space: KeySpace,
+        context: Option<Context>,
+    ) -> Result<Self, Error> {
+        Self::allowing(Stale::Leader, session, space, context)
+    }
+
+    /// Like [`Self::for_scan`]. But Python's client and older Rust clients never correct their route in a raw scan, so
+    /// for them the scope is the range that the region had at their version.
+    ///
+    /// Other clients get the region error. Java's looks the region's end up after the response, when another thread may
+    /// have learned of the split, and would then read some rows again.
+    pub(crate) async fn for_raw_scan(session: &'a Session, context: Option<Context>) -> Result<Self, Error> {
+        if !session.is_rust_client {
+            return Self::for_scan(session, KeySpace::Raw, context);
         }
-        let keys = match context.region_id {
-            0 => KeyRange::default(),
-            _ => check_region(&session.node.map(), space, &context)?,
+        let (context, stale) = (context.unwrap_or_default(), Stale::LeaderAndVersion);
+        let is_unknown = || {
+            matches!(
+                region::keys(session, KeySpace::Raw, &context, stale),
+                Err(Error::Region(_))
+            )
         };
+        let deadline = Instant::now() + MAP_WAIT_MAX;
+        while is_unknown() && Instant::now() < deadline {
+            sleep(MAP_POLL_EVERY).await;
+        }
+        Self::allowing(stale, session, KeySpace::Raw, Some(context))
+    }
+
+    fn allowing(
+        stale: Stale,
+        session: &'a Session,
+        space: KeySpace,
+        context: Option<Context>,
+    ) -> Result<Self, Error> {
+        let context = context.unwrap_or_default();
         Ok(Self {
+            keys: region::keys(session, space, &context, stale)?,
             session,
             space,
             context,
-            keys,
-            charges: Vec::new(),
-            kept_bytes: 0,
         })
     }
 
@@ -84,6 +121,14 @@ impl<'a> Scope<'a> {
 
     pub(crate) async fn write(&self, write: OrderedWrite) -> Result<OrderedAnswer, Error> {
         write.keys().try_for_each(|key| self.check_key(key))?;
+        if write.keys().count() > BATCH_KEYS_MAX {
+            // Boxed, so that this rare case does not enlarge the future of every write.
+            return Box::pin(self.write_in_parts(write)).await;
+        }
+        self.write_whole(write).await
+    }
+
+    async fn write_whole(&self, write: OrderedWrite) -> Result<OrderedAnswer, Error> {
         let (subject, is_commit) = (subject(&write), matches!(write, OrderedWrite::Commit { .. }));
         let call = |write| self.session.node.call(Call::Write(write));
         let answer = match with_short_answer(&write) {
@@ -120,13 +165,7 @@ impl<'a> Scope<'a> {
             left = match self.write(write(range)).await {
                 Ok(OrderedAnswer::Step { rest }) => rest,
                 Ok(_) => return Err(unexpected_answer().into()),
-                Err(Error::Region(error)) if has_begun => {
-                    return Err(Status::unknown(format!(
-                        "only a part of the range was done: {}",
-                        error.message
-                    ))
-                    .into());
-                }
+                Err(error) if has_begun => return Err(partly_done("range", error)),
                 Err(error) => return Err(error),
             };
             has_begun = true;
@@ -135,25 +174,52 @@ impl<'a> Scope<'a> {
     }
 
     pub(crate) async fn read(&self, read: OrderedRead) -> Result<OrderedAnswer, Error> {
+        self.accepted(self.read_any(read, &mut None).await?)
+    }
+
+    /// Makes a read, whose answer may be a refusal. A long answer leaves its permit in `permit`.
+    pub(crate) async fn read_any(
+        &self,
+        read: OrderedRead,
+        permit: &mut Option<SemaphorePermit<'a>>,
+    ) -> Result<OrderedAnswer, Error> {
+        *permit = None;
+        match self.read_within(read.clone(), Some(SHORT_BYTES_MAX)).await? {
+            Done::TooLong => self.read_long(read, permit).await,
+            done => ordered(done),
+        }
+    }
+
+    /// Like [`Self::read_any`], for an answer that is known to be long.
+    pub(crate) async fn read_long(
+        &self,
+        read: OrderedRead,
+        permit: &mut Option<SemaphorePermit<'a>>,
+    ) -> Result<OrderedAnswer, Error> {
+        if permit.is_none() {
+            *permit = self.session.budget.long_answer().await;
+        }
+        ordered(self.read_within(read, None).await?)
+    }
+
+    async fn read_within(&self, read: OrderedRead, bytes_max: Option<u32>) -> Result<Done, Error> {
         read.keys().iter().try_for_each(|key| self.check_key(key))?;
         let from = if takes_replica(&self.context) {
             ReadFrom::Follower
         } else {
             ReadFrom::Leader
         };
-        let call = |read, bytes_max| {
-            self.session.node.call(Call::Read {
-                read,
-                from,
-                bytes_max,
-            })
+        let call = Call::Read {
+            read,
+            from,
+            bytes_max,
         };
-        let mut done = call(read.clone(), Some(SHORT_BYTES_MAX)).await?;
-        if matches!(done, Done::TooLong) {
-            let _turn = self.session.budget.long_answer().await;
-            done = call(read, None).await?;
-        }
-        match ordered(done)? {
+        Ok(self.session.node.call(call).await?)
+    }
+
+    /// Turns the refusal of a read into an error.
+    pub(crate) fn accepted(&self, answer: OrderedAnswer) -> Result<OrderedAnswer, Error> {
+        match answer {
             OrderedAnswer::Refused(errors) => Err(self.refused(errors, &Subject::default())),
             answer => Ok(answer),
         }
@@ -166,50 +232,6 @@ impl<'a> Scope<'a> {
             return Err(unexpected_answer().into());
         };
         Ok(keys.into_iter().zip(values).filter_map(pair).collect())
-    }
-
-    /// Scans until the limit or the end of the scope, or fails. It never stops early, because clients take a short
-    /// answer for the end of the region.
-    pub(crate) async fn scan(
-        &mut self,
-        mut scan: Scan,
-        read: &(dyn Fn(Scan) -> OrderedRead + Sync),
-    ) -> Result<Vec<KvPair>, Error> {
-        if scan.is_reverse {
-            std::mem::swap(&mut scan.range.start, &mut scan.range.end);
-        }
-        // MVCC pages at one timestamp can be joined. A raw scan is consistent only within one page.
-        scan.bytes_max = match self.space {
-            KeySpace::Raw => u32::MAX,
-            KeySpace::Txn => SHORT_BYTES_MAX / 2,
-        };
-        let (mut pairs, mut left) = (Vec::new(), self.clamp(std::mem::take(&mut scan.range)));
-        while let Some(range) = left.filter(|_| scan.limit > 0) {
-            let answer = self.read(read(Scan { range, ..scan })).await?;
-            let bytes = answer.bytes();
-            let OrderedAnswer::Page(page) = answer else {
-                return Err(unexpected_answer().into());
-            };
-            if self.space == KeySpace::Raw && page.stop == Stop::Budget {
-                return Err(too_many_pairs());
-            }
-            self.keep(bytes + page.pairs.len() * size_of::<KvPair>())?;
-            scan.limit = scan.limit.saturating_sub(page.pairs.len() as u32);
-            pairs.reserve(page.pairs.len());
-            pairs.extend(page.pairs.into_iter().filter_map(pair));
-            left = page.rest;
-        }
-        Ok(pairs)
-    }
-
-    /// Accounts for a page that is kept for the response.
-    pub(crate) fn keep(&mut self, bytes: usize) -> Result<(), Error> {
-        self.kept_bytes += bytes;
-        if self.kept_bytes > ANSWER_BYTES_MAX {
-            return Err(too_many_pairs());
-        }
-        self.charges.extend(self.session.budget.charge(bytes)?);
-        Ok(())
     }
 
     fn check_key(&self, key: &Bytes) -> Result<(), Error> {
@@ -248,68 +270,20 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// The keys of the region that a context names.
-fn check_region(map: &Map, space: KeySpace, context: &Context) -> Result<KeyRange, Error> {
-    let region_id = context.region_id;
-    if let Some(peer) = context.peer.as_ref().filter(|peer| peer.store_id != map.own.0) {
-        let details = StoreNotMatch {
-            request_store_id: peer.store_id,
-            actual_store_id: map.own.0,
-        };
-        return Err(Error::region("this is another store", |error| {
-            error.store_not_match = Some(details)
-        }));
-    }
-    let Some(located) = map.by_id(region_id) else {
-        let details = RegionNotFound { region_id };
-        return Err(Error::region("this store knows no such region", |error| {
-            error.region_not_found = Some(details)
-        }));
+/// The error of a write whose earlier steps have been applied. It must be a gRPC status, because clients take any other
+/// error for "not applied".
+fn partly_done(what: &str, error: Error) -> Error {
+    let cause = match error {
+        Error::Status(_) => return error,
+        Error::Region(error) => error.message,
+        Error::Keys(errors) => String::from_iter(
+            errors
+                .into_iter()
+                .take(1)
+                .map(|error| error.abort + &error.retryable),
+        ),
     };
-    if located.space != space {
-        let details = match map.address(map.own, space) {
-            Some(address) => format!("connect to {address}"),
-            None => format!("give the node --grpc-{space}, and connect there"),
-        };
-        let other = located.space;
-        return Err(Error::invalid(format!(
-            "region {region_id} has {other} keys; for {space} calls, {details}"
-        )));
-    }
-    let leader = map.leader(located);
-    if leader.store_id != map.own.0 && !takes_replica(context) {
-        let details = NotLeader {
-            region_id,
-            leader: Some(leader),
-        };
-        return Err(Error::region("another store leads the region", |error| {
-            error.not_leader = Some(details)
-        }));
-    }
-    let (known, version) = (
-        context.region_epoch.as_ref().map_or(0, |epoch| epoch.version),
-        located.region.epoch.version,
-    );
-    if known != version {
-        // Each split since the client's version has added one region after this one.
-        let count = version.saturating_sub(known).min(SUCCESSORS_MAX) + 1;
-        let regions = map
-            .regions_from(space, &located.borders.start)
-            .iter()
-            .take(count as usize);
-        let details = EpochNotMatch {
-            current_regions: regions.map(|located| map.describe(located)).collect(),
-        };
-        return Err(Error::region("the region has another version", |error| {
-            error.epoch_not_match = Some(details)
-        }));
-    }
-    Ok(located.keys.clone())
-}
-
-/// TiKV's stale read promises a whole snapshot, so it is served like a replica read.
-fn takes_replica(context: &Context) -> bool {
-    context.replica_read || context.stale_read
+    Status::unknown(format!("only a part of the {what} was done: {cause}")).into()
 }
 
 /// For a write that returns values: a copy that the shard refuses if those values are long.
@@ -345,7 +319,7 @@ fn ordered(done: Done) -> Result<OrderedAnswer, Error> {
     }
 }
 
-fn pair((key, found): (Bytes, Found)) -> Option<KvPair> {
+pub(crate) fn pair((key, found): (Bytes, Found)) -> Option<KvPair> {
     let (error, value, commit_ts) = match found {
         Found::Nothing => return None,
         Found::Value(value) => (None, value, 0),
@@ -358,8 +332,4 @@ fn pair((key, found): (Bytes, Found)) -> Option<KvPair> {
         value,
         commit_ts,
     })
-}
-
-fn too_many_pairs() -> Error {
-    Error::invalid("the scan finds more than a response may have: lower its limit")
 }

@@ -4,13 +4,14 @@ use tonic::Status;
 
 use crate::errors::Error;
 use crate::messages::{kvrpcpb as tikv, metapb, pdpb, tinykvpb as pb};
+use crate::reply::Reply;
 use crate::session::Session;
-use crate::{raw, scheduler, txn};
+use crate::{scan, scheduler, txn};
 
-pub(crate) async fn raw_scan(
-    session: &Session,
-    request: pb::RawScanRequest,
-) -> Result<pb::RawScanResponse, Error> {
+/// The field of `RawScanResponse` that has the pairs.
+const RAW_PAIRS_FIELD: u32 = 3;
+
+pub(crate) async fn raw_scan(session: &Session, request: pb::RawScanRequest) -> Result<Reply, Error> {
     let pb::RawScanRequest {
         context,
         start_key,
@@ -24,10 +25,7 @@ pub(crate) async fn raw_scan(
         cf,
         ..Default::default()
     };
-    Ok(pb::RawScanResponse {
-        kvs: raw::scan(session, request).await?.kvs,
-        ..Default::default()
-    })
+    scan::raw_into(RAW_PAIRS_FIELD, session, request).await
 }
 
 pub(crate) async fn prewrite(session: &Session, request: pb::PrewriteRequest) -> Result<(), Error> {

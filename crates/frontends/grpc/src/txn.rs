@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_proto::KeySpace::Txn;
 use quorate_proto::ordered::{
     Assertion, Change, CheckStatus, Guard, KeyRange, LockOptions, Mutation, OrderedAnswer, OrderedRead,
-    OrderedWrite, Prewrite, ReadAt, Scan, TxnStatus,
+    OrderedWrite, Prewrite, ReadAt, TxnStatus,
 };
 
 use crate::errors::{Error, lock_info, locked};
@@ -30,41 +30,6 @@ pub(crate) async fn get(session: &Session, request: pb::GetRequest) -> Result<pb
         value: pair.value,
         commit_ts: pair.commit_ts,
         not_found,
-        region_error: None,
-    })
-}
-
-pub(crate) async fn batch_get(
-    session: &Session,
-    request: pb::BatchGetRequest,
-) -> Result<pb::BatchGetResponse, Error> {
-    let scope = Scope::new(session, Txn, request.context)?;
-    let read = OrderedRead::Get {
-        at: scope.snapshot(request.version),
-        keys: request.keys,
-    };
-    Ok(pb::BatchGetResponse {
-        pairs: scope.get(read).await?,
-        region_error: None,
-    })
-}
-
-pub(crate) async fn scan(session: &Session, request: pb::ScanRequest) -> Result<pb::ScanResponse, Error> {
-    let mut scope = Scope::new(session, Txn, request.context)?;
-    let (at, range) = (
-        scope.snapshot(request.version),
-        KeyRange::new(request.start_key, request.end_key),
-    );
-    let scan = Scan {
-        is_reverse: request.reverse,
-        keys_only: request.key_only,
-        ..Scan::new(range, request.limit)
-    };
-    let pairs = scope
-        .scan(scan, &|scan| OrderedRead::Scan { at: at.clone(), scan })
-        .await?;
-    Ok(pb::ScanResponse {
-        pairs,
         region_error: None,
     })
 }
@@ -248,35 +213,6 @@ pub(crate) async fn resolve(session: &Session, request: pb::ResolveLockRequest) 
             outcomes: outcomes.clone(),
         })
         .await
-}
-
-pub(crate) async fn scan_locks(
-    session: &Session,
-    request: pb::ScanLockRequest,
-) -> Result<pb::ScanLockResponse, Error> {
-    let mut scope = Scope::new(session, Txn, request.context)?;
-    let mut response = pb::ScanLockResponse::default();
-    let mut left = scope.clamp(KeyRange::new(request.start_key, request.end_key));
-    let mut limit = if request.limit == 0 {
-        u32::MAX
-    } else {
-        request.limit
-    };
-    while let Some(range) = left.filter(|_| limit > 0) {
-        let read = OrderedRead::ScanLocks {
-            range,
-            max_ts: request.max_version,
-            limit,
-        };
-        let OrderedAnswer::Locks { locks, rest } = scope.read(read).await? else {
-            return Err(unexpected_answer().into());
-        };
-        let sizes = locks.iter().map(|lock| lock.bytes() + size_of::<pb::LockInfo>());
-        scope.keep(sizes.sum())?;
-        (limit, left) = (limit.saturating_sub(locks.len() as u32), rest);
-        response.locks.extend(locks.into_iter().map(lock_info));
-    }
-    Ok(response)
 }
 
 pub(crate) async fn delete_range(session: &Session, request: pb::DeleteRangeRequest) -> Result<(), Error> {

@@ -133,6 +133,9 @@ def raw_calls_keep_column_families_apart():
     assert (swapped.succeed, swapped.previous_value) == (False, b"9")
     tikv.RawCompareAndSwap(key=b"kiwi", previous_value=b"9", value=b"1")
     assert tiny.RawGet(key=b"kiwi").value == b"1"
+    assert not tikv.RawCompareAndSwap(key=b"kiwi", previous_value=b"9", delete=True).succeed
+    assert tikv.RawCompareAndSwap(key=b"kiwi", previous_value=b"1", delete=True).succeed
+    assert tikv.RawCompareAndSwap(key=b"kiwi", previous_not_exist=True, value=b"2").succeed
     succeeds(tiny.RawDelete(key=b"kiwi"))
     assert [keys(tiny.RawScan(limit=9, cf=cf).kvs) for cf in ("", "write")] == [[], [b"kiwi"]]
     assert "column families" in tiny.RawScan(cf="other").error
@@ -266,12 +269,11 @@ def what_is_too_large_or_malformed_is_refused():
     value = os.urandom(5 << 20)
     succeeds(tiny.RawPut(key=b"large", value=value))
     assert tiny.RawGet(key=b"large").value == tiny.RawScan(start_key=b"l", limit=9).kvs[0].value == value
-    assert "an answer may have" in fails("INVALID_ARGUMENT", tikv.RawBatchGet, keys=[b"large"] * 1000)
     assert "a key may have" in tiny.RawPut(key=bytes(8193)).error
     assert "a key may have" in tikv.KvBatchGet(keys=[bytes(8193)]).pairs[0].error.abort
     assert "a value may have" in tiny.RawPut(key=b"k", value=bytes(11 << 20)).error
-    assert "16384 keys" in tikv.RawBatchDelete(keys=[b""] * 20_000).error
-    assert "16384 keys" in fails("RESOURCE_EXHAUSTED", tikv.RawBatchDelete, keys=[b""] * 100_000)
+    assert "16384 keys" in prewrite(tikv, now(), *[("Put", b"k")] * 20_000).errors[0].abort
+    assert "262144 keys" in fails("INVALID_ARGUMENT", tikv.RawBatchDelete, keys=[b""] * 300_000)
     assert "too large" in fails("OUT_OF_RANGE", tiny.RawPut, value=bytes(17 << 20))
     fails("INVALID_ARGUMENT", tiny.channel.unary_unary("/tinykvpb.TinyKv/RawGet"), b"\x12\x7f")
     fails("UNIMPLEMENTED", tiny.channel.unary_unary("/tinykvpb.TinyKv/Coprocessor"), b"")
