@@ -172,7 +172,10 @@ fn transactions_sessions_rights_and_limits_hold_for_functions() {
         &[
             ("ACL SETUSER app on >pw ~k +fcall", "OK"),
             ("AUTH app pw", "OK"),
-            ("FCALL f 1 k", "can't run this command"),
+            (
+                "FCALL f 1 k",
+                "User app has no permissions to run the 'incrby' command",
+            ),
             ("FCALL f 1 other", "NOPERM"),
             ("FUNCTION FLUSH", "NOPERM"),
             ("WAITAOF 0 0 0", "NOPERM"),

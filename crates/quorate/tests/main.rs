@@ -43,6 +43,7 @@ mod migrate;
 mod modules;
 mod moves;
 mod names;
+mod node_commands;
 mod node_life;
 mod once;
 mod one_redis;

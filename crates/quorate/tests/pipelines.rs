@@ -319,10 +319,10 @@ fn nothing_of_a_refused_transaction_runs() {
     for mode in ["proxy", "cluster"] {
         let cluster = Cluster::alone_with(&["--redis-mode", mode]);
         let stream = &mut connect(&cluster, 0);
-        let refused = "-ERR SUBSCRIBE is not allowed in transactions\r\n";
+        let refused = "-ERR WATCHMARK is not allowed in transactions\r\n";
         let aborted = "-EXECABORT Transaction discarded because of previous errors.\r\n";
         let want = format!("+OK\r\n+QUEUED\r\n{refused}{aborted}").repeat(3) + "$-1\r\n";
-        let pipeline = b"MULTI\r\nINCR n\r\nSUBSCRIBE c\r\nEXEC\r\n".repeat(3);
+        let pipeline = b"MULTI\r\nINCR n\r\nWATCHMARK c\r\nEXEC\r\n".repeat(3);
         talk(stream, &[&pipeline[..], b"GET n\r\n"].concat(), want.as_bytes());
         // DISCARD, RESET and the end of the connection end the transaction.
         let pipeline = b"MULTI\r\nDISCARD\r\nINCR n\r\nMULTI\r\nRESET\r\nINCR n\r\nMULTI\r\n";

@@ -323,10 +323,15 @@ impl Reactor {
             tracing::error!(panic = %message, "a request has met a bug and failed; the node keeps running; please report this");
         }
         if !self.store.effects().rounds.is_empty() {
+            let node = quorate_resp::ScriptNode {
+                view: self.view.for_scripts(self.times.mono_us),
+                audience: Arc::clone(self.store.audience()),
+                wall_ms: self.times.wall_ms,
+            };
             for round in self.store.effects().rounds.drain(..) {
                 let users = Arc::clone(&self.view.view().access.users);
                 self.scripts
-                    .begin(round, users)
+                    .begin(round, users, node.clone())
                     .map_err(RunError::os("starting a thread for scripts"))?;
             }
         }

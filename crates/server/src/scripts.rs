@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use quorate_acl::Table;
 use quorate_lua::{CutOff, Flags, Interpreter, MemoryPool, Script, Share};
 use quorate_proto::{Library, RedisVersion, Reply};
-use quorate_resp::Caller;
+use quorate_resp::{Caller, ScriptNode};
 use quorate_storage::ShardId;
 use quorate_store::kv::scripts::{Runner, ScriptCall, ScriptMode, Shard};
 use quorate_store::{Round, Rounded, Store, StoreError, Times};
@@ -95,12 +95,12 @@ impl Scripts {
     }
 
     /// Starts a round, whose commands are checked against `users`. Fails only if there is no thread and none can be started.
-    pub(crate) fn begin(&self, round: Round, users: Arc<Table>) -> std::io::Result<()> {
+    pub(crate) fn begin(&self, round: Round, users: Arc<Table>, node: ScriptNode) -> std::io::Result<()> {
         let limits = self.pool.limits.clone();
         let task = move |runner: &mut Option<ScriptRunner>| {
             runner
                 .get_or_insert_with(|| ScriptRunner::new(limits))
-                .run_round(round, users)
+                .run_round(round, users, node)
         };
         self.pool.threads.submit(&self.inbox, [task])
     }
@@ -154,6 +154,8 @@ struct ScriptRunner {
     limits: Limits,
     stop: Rc<Stop>,
     users: Arc<Table>,
+    /// `None` between rounds.
+    node: Option<ScriptNode>,
     round_began: Instant,
     /// The size of what the round's scripts have written, published and replied so far.
     effects_bytes: usize,
@@ -176,13 +178,14 @@ impl ScriptRunner {
             limits,
             stop,
             users: Arc::default(),
+            node: None,
             round_began: Instant::now(),
         }
     }
 
     /// A panic in one request is contained by the round. Any other panic reaches the pool, which aborts the process.
-    fn run_round(&mut self, round: Round, users: Arc<Table>) -> Ended {
-        (self.users, self.round_began) = (users, Instant::now());
+    fn run_round(&mut self, round: Round, users: Arc<Table>, node: ScriptNode) -> Ended {
+        (self.users, self.node, self.round_began) = (users, Some(node), Instant::now());
         self.stop.is_killed.replace(round.is_killed());
         // One deadline for the whole round: the scripts of a transaction cannot be separated, so they share a limit.
         self.stop
@@ -194,7 +197,7 @@ impl ScriptRunner {
     }
 
     fn end_round(&mut self) -> Share {
-        self.effects_bytes = 0;
+        (self.effects_bytes, self.node) = (0, None);
         std::mem::replace(&mut self.share, Share::of(&self.limits.effects))
     }
 
@@ -248,6 +251,10 @@ impl Runner for ScriptRunner {
         source: &[u8],
         shard: &mut Shard<'_, '_>,
     ) -> Result<Reply, Vec<u8>> {
+        let _running = self
+            .node
+            .as_ref()
+            .and_then(|node| node.view.diagnosis.begin_function(call, node.wall_ms));
         let caller = OnceCell::new();
         let admit = |flags: Flags| {
             if call.mode == ScriptMode::Read && flags.has_shebang && !flags.no_writes {
@@ -259,6 +266,7 @@ impl Runner for ScriptRunner {
                     &self.users,
                     call.mode == ScriptMode::Read || flags.no_writes,
                 )
+                .on(self.node.clone())
             });
             Ok(())
         };

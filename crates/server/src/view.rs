@@ -4,12 +4,14 @@
 //! current as possible. Statistics are updated once per tick.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_proto::{KeySpace, StoreRecord};
 use quorate_resp::wire::Limits;
 use quorate_resp::{
-    Access, ClientLimits, Findings, Leaders, NodeStats, NodeView, Numbering, ScriptTexts, Sentinel, StoreInfo,
+    Access, ClientLimits, Findings, Leaders, NodeStats, NodeView, Numbering, Pause, ScriptTexts, Sentinel,
+    StoreInfo,
 };
 use quorate_storage::StoreId;
 use quorate_store::{RouteMode, SLOTS, ShardRoute, Store};
@@ -40,6 +42,8 @@ pub(crate) struct ViewKeeper {
     view: NodeView,
     /// Version of the routes in the view.
     routes_version: u64,
+    /// A copy of the view for the script threads, and the monotonic clock when it was made.
+    for_scripts: Option<(Arc<NodeView>, u64)>,
     /// The view's slot routes, followed by the shards of all other key spaces.
     all_routes: Vec<ShardRoute>,
     started: Instant,
@@ -97,6 +101,8 @@ impl ViewKeeper {
             routes,
             regions: Vec::new(),
             leaders: Leaders::default(),
+            answers_cluster_probes: config.cluster_probes,
+            pause: None,
             config: ClientLimits {
                 wire: Limits {
                     bulk_bytes_max: config.frame_bytes_max,
@@ -135,6 +141,7 @@ impl ViewKeeper {
         Self {
             view,
             all_routes: Vec::new(),
+            for_scripts: None,
             routes_version: store.routes_version(),
             started: now,
             refreshes: 0,
@@ -148,6 +155,20 @@ impl ViewKeeper {
 
     pub(crate) fn view(&self) -> &NodeView {
         &self.view
+    }
+
+    /// A copy of the view that is less than a second old. A copy for each script would cost more than the script.
+    pub(crate) fn for_scripts(&mut self, now_us: u64) -> Arc<NodeView> {
+        self.for_scripts
+            .take_if(|(_, made_us)| now_us >= *made_us + 1_000_000);
+        let (copy, _) = self
+            .for_scripts
+            .get_or_insert_with(|| (self.view.clone().into(), now_us));
+        Arc::clone(copy)
+    }
+
+    pub(crate) fn set_pause(&mut self, pause: Option<Pause>) {
+        self.view.pause = pause;
     }
 
     /// Copies the view for a worker. Each worker has its own secret, but all share the script cache and the

@@ -38,7 +38,7 @@ pub const CATEGORIES: [&str; 21] = [
 
 /// Commands that Redis 7.0 lacks, each with its counterpart. Unless a rule names such a command, it is allowed if its
 /// counterpart is.
-pub(crate) const OWN: [(&str, &str); 25] = [
+pub(crate) const OWN: [(&str, &str); 34] = [
     ("cas", "getset"),
     ("client|no-touch", "client|setname"),
     ("client|setinfo", "client|setname"),
@@ -64,6 +64,15 @@ pub(crate) const OWN: [(&str, &str); 25] = [
     ("quorate|transfer", "failover"),
     ("quorate|tso", "time"),
     ("quorate|warnings", "info"),
+    ("sentinel|ckquorum", "cluster|slots"),
+    ("sentinel|get-master-addr-by-name", "cluster|slots"),
+    ("sentinel|help", "cluster|slots"),
+    ("sentinel|master", "cluster|slots"),
+    ("sentinel|masters", "cluster|slots"),
+    ("sentinel|myid", "cluster|slots"),
+    ("sentinel|replicas", "cluster|slots"),
+    ("sentinel|sentinels", "cluster|slots"),
+    ("sentinel|slaves", "cluster|slots"),
 ];
 
 pub(crate) struct Command {
@@ -140,6 +149,15 @@ pub(crate) fn later(name: &[u8]) -> Option<&'static Later> {
     LATER
         .iter()
         .find(|later| name.eq_ignore_ascii_case(later.command.name.as_bytes()))
+}
+
+/// The feature that nodes need to decode a rule with this name of a command, if users alone are not enough.
+pub(crate) fn feature_of(name: &[u8]) -> Option<Feature> {
+    let container = name.split(|byte| *byte == b'|').next()?;
+    if container.eq_ignore_ascii_case(b"sentinel") {
+        return Some(Feature::SentinelMaster);
+    }
+    later(name).map(|later| later.feature)
 }
 
 pub(crate) fn category(name: &str) -> Option<usize> {

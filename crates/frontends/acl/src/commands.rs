@@ -51,7 +51,6 @@ impl Commands {
             (None, None) if matches!(name, "ifunchanged" | "watchmark") => self.allow("watch", b""),
             (None, None) if name == "waitaof" => self.allow("wait", b""),
             (None, None) if name == "cluster|myshardid" => self.allow("cluster|myid", b""),
-            (None, None) if catalog::is_subcommand(name, "sentinel") => self.allow("cluster|slots", b""),
             (None, None) => catalog::later(name.as_bytes()).map_or(self.has_others, |later| {
                 later.peers.iter().all(|at| self.allowed[*at])
             }),

@@ -158,9 +158,8 @@ pub(crate) fn has_spaces(text: &[u8]) -> bool {
 /// The newest feature among the commands that these rules name.
 pub(crate) fn feature_of<'a>(rules: impl Iterator<Item = &'a [u8]>) -> Feature {
     let words = rules.flat_map(|rule| rule.split(|byte| b"()".contains(byte) || has_spaces(&[*byte])));
-    let named = words.filter_map(|word| catalog::later(word.strip_prefix(b"+").or(word.strip_prefix(b"-"))?));
-    let newest = named
-        .map(|later| later.feature)
-        .max_by_key(|feature| feature.since());
+    let named =
+        words.filter_map(|word| catalog::feature_of(word.strip_prefix(b"+").or(word.strip_prefix(b"-"))?));
+    let newest = named.max_by_key(|feature| feature.since());
     newest.unwrap_or(Feature::Users)
 }

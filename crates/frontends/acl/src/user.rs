@@ -201,9 +201,13 @@ impl User {
     /// The user's flags, as Redis lists them.
     #[must_use]
     pub fn flags(&self) -> Vec<&'static str> {
+        self.flags_with(self.sanitizes.or(Some(true)))
+    }
+
+    fn flags_with(&self, sanitizes: Option<bool>) -> Vec<&'static str> {
         let mut flags = vec![if self.is_on { "on" } else { "off" }];
         flags.extend(self.passwords.is_none().then_some("nopass"));
-        flags.extend(self.sanitizes.map(|does| {
+        flags.extend(sanitizes.map(|does| {
             if does {
                 "sanitize-payload"
             } else {
@@ -231,7 +235,7 @@ impl User {
 
     /// The user's line in the stored table.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut flags = self.flags().join(" ");
+        let mut flags = self.flags_with(self.sanitizes).join(" ");
         for hash in self.passwords.iter().flatten() {
             flags += &format!(" #{}", hex(&hash.0));
         }

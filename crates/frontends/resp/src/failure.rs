@@ -94,11 +94,12 @@ pub(crate) fn unknown_command<'a>(name: &[u8], args: impl Iterator<Item = &'a [u
         quotes.extend_from_slice(quoted(arg, capacity));
         quotes.extend_from_slice(b"' ");
     }
-    let mut text = quoting(
-        "ERR unknown command '",
-        quoted(name, QUOTED_BYTES_MAX),
-        "', with args beginning with: ",
-    );
+    let after = if quotes.is_empty() {
+        "'"
+    } else {
+        "', with args beginning with: "
+    };
+    let mut text = quoting("ERR unknown command '", quoted(name, QUOTED_BYTES_MAX), after);
     text.extend_from_slice(&quotes);
     text
 }

@@ -59,8 +59,8 @@ impl Scene {
     }
 }
 
-/// The reply itself, but in listings without hashes, and with single commands sorted: Redis has them in another order at
-/// each start.
+/// The reply itself, but listings without hashes and without the rules for commands. Redis lists those as they were
+/// given, and Quorate describes their result; `random_rules_judge_random_commands_as_in_redis` checks its meaning.
 fn comparable(line: &str, reply: &str) -> Vec<String> {
     let mut lines: Vec<String> = reply.split("\r\n").map(str::to_owned).collect();
     // Redis goes on with advice about a setting that we do not have.
@@ -68,7 +68,15 @@ fn comparable(line: &str, reply: &str) -> Vec<String> {
     if reply.starts_with(refused) {
         lines[0].truncate(refused.len());
     }
-    if line.starts_with("ACL CAT ") {
+    // The catalog of ACL is that of Redis 7.0.
+    if line.starts_with("ACL CAT") && reply.starts_with('*') {
+        let catalog = ["fast", "slow"]
+            .map(|category| quorate_acl::commands_in(category).unwrap())
+            .concat();
+        lines.retain(|name| {
+            catalog.contains(&name.as_str()) || quorate_acl::CATEGORIES.contains(&name.as_str())
+        });
+        lines.retain(|name| !RECATEGORIZED.contains(&name.as_str()));
         lines.sort();
     }
     if line.starts_with("ACL LIST") || line.starts_with("ACL GETUSER") {
@@ -83,15 +91,15 @@ fn comparable(line: &str, reply: &str) -> Vec<String> {
                     _ => word,
                 })
                 .collect();
-            let is_single = |word: &str| word.starts_with(['+', '-']) && !word.contains('@');
-            words
-                .chunk_by_mut(|a, b| is_single(a) && is_single(b))
-                .for_each(<[_]>::sort_unstable);
+            words.retain(|word| !word.starts_with(['+', '-']));
             *line = words.join(" ");
         }
     }
     lines
 }
+
+/// Commands that Redis has put into other categories since 7.0. Stored rules depend on the categories, so ours stay.
+const RECATEGORIZED: [&str; 1] = ["wait"];
 
 /// Lines that begin with `>` are the client's.
 const TABLE: &str = r#"
@@ -252,7 +260,7 @@ fn random_rules_judge_random_commands_as_in_redis() {
     let listed = String::from_utf8(scene.pairs[ADMIN].ask_ours(b"COMMAND LIST\r\n")).unwrap();
     let ours = listed
         .lines()
-        .filter(|name| known.contains(name) && !crate::resp_parity::LATER.contains(name))
+        .filter(|name| known.contains(name) && !RECATEGORIZED.contains(name))
         .collect::<Vec<_>>()
         .join(" ");
     let (known, mut refused) = (known.join(" "), 0);
@@ -268,7 +276,16 @@ fn random_rules_judge_random_commands_as_in_redis() {
             rules += &format!(" ({})", random_rules(&mut random, &known));
         }
         scene.ask(ADMIN, &format!("ACL SETUSER u {rules}"));
-        scene.ask(ADMIN, "ACL GETUSER u");
+        let listing = scene.ask(ADMIN, "ACL GETUSER u");
+        // If our description of the commands is right, giving it to Redis changes nothing.
+        if random.below(2) == 0 {
+            let described = listing
+                .lines()
+                .skip_while(|line| *line != "commands")
+                .nth(2)
+                .unwrap();
+            scene.pairs[ADMIN].ask_redis(format!("ACL SETUSER u {described}\r\n").as_bytes());
+        }
         scene.ask(ADMIN, "ACL LIST");
         for _ in 0..40 {
             let shape = match random.below(4) {
@@ -325,6 +342,10 @@ fn commands_that_redis_lacks_are_no_way_around_the_rules() {
         ("+set ~a", "ONCE ID 1 SET b 1", false),
         ("+set ~a", "ONCE ID 2 ACK 1 DEL a", false),
         ("+set %W~a", "ONCE STATUS ID 1 a", false),
+        ("+sentinel|masters", "SENTINEL MASTERS", true),
+        ("+sentinel|masters", "SENTINEL myid", false),
+        ("+cluster|slots", "SENTINEL myid", true),
+        ("+@all -sentinel", "SENTINEL myid", false),
         ("+watch ~a", "WATCHMARK a", true),
         ("+watch ~a", "WATCHMARK b", false),
         ("+@all -watch ~a", "WATCHMARK a", false),

@@ -363,6 +363,10 @@ fn slots_are_crossed_from_version_10_on_and_never_in_cluster_mode() {
         ] {
             let mut node = session(PipelineOrder::Work);
             node.view.cluster_version = version;
+            node.view
+                .routes
+                .iter_mut()
+                .for_each(|route| route.leader = Some(node.view.store));
             send(&mut node, &format!("QUORATE MODE {mode}; {command}"));
             assert_eq!(
                 node.output().contains("-CROSSSLOT"),

@@ -7,6 +7,7 @@ mod client_flow;
 mod client_once;
 mod client_session;
 mod client_support;
+mod command_table;
 mod cross_shard;
 mod diagnosis;
 mod fast_path;

@@ -32,3 +32,18 @@ fn reads_are_never_redirected_and_snapshots_never_stale() {
         assert_eq!((request.mode, request.read_from), (RouteMode::Proxy, from));
     }
 }
+
+#[test]
+fn the_options_of_a_raw_scan_come_in_any_order() {
+    let request = |command: &str| {
+        let mut view = view(&[0]);
+        view.cluster_version = quorate_proto::CLUSTER_VERSION_MAX;
+        let mut client = Harness::new(view, 1);
+        client.line(command);
+        client.take().pop().map(|request| request.body)
+    };
+    let usual = request("RAW SCAN FROM k LIMIT 5 CF write");
+    assert!(usual.is_some() && usual != request("RAW SCAN FROM k LIMIT 5"));
+    assert_eq!(request("RAW SCAN CF write FROM k LIMIT 5"), usual);
+    assert_eq!(request("TXN SCAN 1 CF write"), None);
+}

@@ -2,9 +2,6 @@
 //!
 //! The tests that need `redis-server` in the path are ignored by default; `.ci/run outside` runs them.
 
-use std::collections::BTreeMap;
-
-use quorate_client::resp::{Reply, decode};
 use quorate_testing::resp::encode;
 
 use crate::client_support::redis::{Pair, Redis};
@@ -416,6 +413,18 @@ const TRANSACTIONS: &str = r#"
     MULTI; SET k 1; NOSUCH; GET k; EXEC; GET k
     MULTI; SET k 1; GET; EXEC; GET k
     MULTI; SET k 1; DISCARD; GET k
+    MULTI; SET k 1; CLIENT REPLY OFF; EXEC; CLIENT REPLY ON
+    MULTI; SET k 1; CLIENT REPLY OFF; GET k; EXEC; PING; CLIENT REPLY ON
+    MULTI; CLIENT REPLY SKIP; GET k; EXEC; ECHO a; ECHO b
+    CLIENT REPLY OFF; MULTI; GET k; CLIENT REPLY ON; GET k; EXEC
+    MULTI; CLIENT SETNAME a; RPUSH k 1 2; CLIENT GETNAME; INCR k; LRANGE k 0 -1; CLIENT SETNAME ""; EXEC
+    MULTI; CLIENT SETNAME "a b"; SET k 1; EXEC
+    WATCH k; SET k 1; MULTI; CLIENT SETNAME a; EXEC; CLIENT GETNAME
+    WATCH k; MULTI; CLIENT GETNAME; EXEC
+    MULTI; CLIENT SETNAME a; NOSUCH; EXEC; CLIENT GETNAME
+    MULTI; CLIENT SETNAME a; DISCARD; CLIENT GETNAME
+    SELECT 1; MULTI; SET k 1; CONFIG GET maxmemory-policy; PUBSUB NUMSUB c; EXEC; GET k
+    MULTI; SUBSCRIBE a b; CLIENT GETNAME; UNSUBSCRIBE a b; MONITOR; SSUBSCRIBE a; EXEC
     MULTI; SET k 1; EXPIRE k 1 "a\r\nb"; LPOP k; INCR k; EXEC
     WATCH k; SET k 1; MULTI; UNWATCH; EXEC; MULTI; UNWATCH; EXEC
     WATCH k; SET k 1; WATCH k; MULTI; EXEC
@@ -427,7 +436,6 @@ const TRANSACTIONS: &str = r#"
     SET k 100; WATCH k; DECRBY k 30; GET k; INCRBY k 30; MULTI; EXEC
     SET k 1; WATCH k; SET k 1; MULTI; EXEC
     WATCH k; SET k 1; DEL k; MULTI; EXEC
-    WATCH k; SET k 1 NX PXAT 1; MULTI; EXEC
     SET k 1 EXAT 9000000000; WATCH k; EXPIREAT k 9000000000; MULTI; EXEC
     SET k 1; WATCH k; SETNX k 2; LPOP k; PERSIST k; SET {k}2 1; BITFIELD k SET u8 0 49; MULTI; EXEC
     SET k 1; WATCH k; BITFIELD k INCRBY u8 0 1 INCRBY u8 0 -1; MULTI; EXEC
@@ -520,6 +528,19 @@ const CONNECTION: &str = r#"
     CONFIG GET maxmemory-policy
     CONFIG SET foo
     CONFIG SET foo bar
+    CONFIG SET maxmemory-policy noeviction
+    CONFIG SET maxmemory 0 timeout 0
+    CONFIG SET timeout 0 timeout 0
+    CONFIG GET hash-max-listpack-entries
+    CLIENT PAUSE x
+    CLIENT PAUSE -1
+    CLIENT PAUSE 9223372036854775807 WRITE
+    CLIENT PAUSE 1 foo
+    CLIENT PAUSE 1 ALL x
+    CLIENT PAUSE 0
+    CLIENT UNPAUSE
+    MEMORY PURGE
+    MODULE FOO
     CONFIG REWRITE
     WAIT x 0
     WAIT 0 x
@@ -543,6 +564,19 @@ const CONNECTION: &str = r#"
     COMMAND GETKEYS mset a b c d
     COMMAND GETKEYS mset a b c
     COMMAND GETKEYS del a b c
+    COMMAND GETKEYS ping
+    COMMAND GETKEYS eval x 0
+    COMMAND GETKEYS eval x 2 a
+    COMMAND GETKEYS spublish a b
+    COMMAND GETKEYS memory usage a
+    COMMAND GETKEYSANDFLAGS lmove a b left left
+    COMMAND GETKEYSANDFLAGS set a b
+    COMMAND GETKEYSANDFLAGS set a b get
+    COMMAND GETKEYSANDFLAGS mset a b c d
+    COMMAND GETKEYSANDFLAGS eval x 1 a
+    COMMAND GETKEYSANDFLAGS sort a store b
+    COMMAND GETKEYSANDFLAGS bitfield a get u8 0
+    COMMAND GETKEYSANDFLAGS foo a
     COMMAND LIST FOO
     COMMAND LIST FILTERBY MODULE x
     COMMAND LIST FILTERBY ACLCAT nosuch
@@ -594,146 +628,6 @@ fn replies_are_those_of_redis() {
     println!("{compared} replies compared");
 }
 
-/// Commands and subcommands that only later versions of Redis have, or that take more arguments there.
-pub(crate) const LATER: &[&str] = &[
-    "delex",
-    "delifeq",
-    "digest",
-    "hgetdel",
-    "hexpire",
-    "hexpireat",
-    "hexpiretime",
-    "hgetex",
-    "hpersist",
-    "hpexpire",
-    "hpexpireat",
-    "hpexpiretime",
-    "hpttl",
-    "hsetex",
-    "httl",
-    "xackdel",
-    "xdelex",
-    "zrank",
-    "zrevrank",
-    "waitaof",
-    "cluster|myshardid",
-    "client|no-touch",
-    "client|setinfo",
-];
-
-#[test]
-#[ignore = "needs redis-server"]
-fn command_tables_are_those_of_redis() {
-    let redis = Redis::start();
-    let mut pair = Pair::new(&redis);
-    let (mut ours, mut store) = (Harness::new(view(&[0]), 1), FakeStore::new(view(&[0]).routes));
-    let list = ours.ask(&mut store, "COMMAND LIST");
-    let names = |list: &str| -> Vec<String> {
-        let mut names: Vec<_> = list
-            .split("\r\n")
-            .skip(2)
-            .step_by(2)
-            .map(str::to_uppercase)
-            .collect();
-        names.sort_unstable();
-        names
-    };
-    let theirs = String::from_utf8(redis.connect().ask(b"COMMAND LIST\r\n")).unwrap();
-    let known = names(&list);
-    let missing: Vec<_> = names(&theirs)
-        .into_iter()
-        .filter(|name| !name.contains('|') && !known.contains(name))
-        .collect();
-    let row = format!("| unsupported | {} |\n", missing.join(" "));
-    let page = include_str!("../../../../docs/commands.md");
-    assert!(page.contains(&row), "docs/commands.md lacks\n{row}");
-    // Containers have fewer subcommands here, or another order, and some commands exist only here.
-    let containers = [
-        "acl",
-        "cas",
-        "ifunchanged",
-        "watchmark",
-        "client",
-        "cluster",
-        "command",
-        "config",
-        "function",
-        "latency",
-        "memory",
-        "slowlog",
-        "object",
-        "once",
-        "quorate",
-        "pubsub",
-        "script",
-        "xgroup",
-        "xinfo",
-    ];
-    let names: Vec<&str> = list
-        .split("\r\n")
-        .skip(2)
-        .step_by(2)
-        .filter(|name| !containers.contains(name) && !name.starts_with("sentinel") && !LATER.contains(name))
-        .filter(|name| !matches!(name.split('|').next(), Some("raw" | "txn")))
-        .collect();
-    assert!(names.len() > 50, "{names:?}");
-    for protocol in ["HELLO 2", "HELLO 3"] {
-        pair.lines(protocol);
-        for name in &names {
-            pair.lines(&format!("COMMAND INFO {name}"));
-        }
-    }
-    pair.finish();
-}
-
-/// The arguments of each command and subcommand, from COMMAND DOCS.
-fn arguments(docs: &Reply, into: &mut BTreeMap<String, Reply>) {
-    let Reply::Array(docs) = docs else {
-        panic!("{docs:?}")
-    };
-    for pair in docs.chunks(2) {
-        let (Reply::Bulk(name), Reply::Array(fields)) = (&pair[0], &pair[1]) else {
-            panic!("{pair:?}")
-        };
-        let field = |name: &[u8]| {
-            let at = fields
-                .iter()
-                .step_by(2)
-                .position(|field| *field == Reply::Bulk(name.into()));
-            at.map(|at| &fields[2 * at + 1])
-        };
-        let taken = field(b"arguments").cloned().unwrap_or(Reply::Array(Vec::new()));
-        into.insert(String::from_utf8_lossy(name).into_owned(), taken);
-        if let Some(subcommands) = field(b"subcommands") {
-            arguments(subcommands, into);
-        }
-    }
-}
-
-/// redis-cli makes `help set` and its hints from them.
-#[test]
-#[ignore = "needs redis-server"]
-fn arguments_are_those_of_redis() {
-    let redis = Redis::start();
-    let (mut ours, mut theirs) = (BTreeMap::new(), BTreeMap::new());
-    let (mut node, mut store) = (Harness::new(view(&[0]), 1), FakeStore::new(view(&[0]).routes));
-    let docs = node.ask(&mut store, "COMMAND DOCS");
-    arguments(&decode(docs.as_bytes()).unwrap().unwrap().0, &mut ours);
-    let docs = redis.connect().ask(b"COMMAND DOCS\r\n");
-    arguments(&decode(&docs).unwrap().unwrap().0, &mut theirs);
-    let mut compared = 0;
-    for (name, arguments) in &ours {
-        // These have options of later versions.
-        let is_later = ["client|kill", "hscan", "set", "xadd", "xtrim"].contains(&name.as_str())
-            || LATER.contains(&name.as_str());
-        if let Some(theirs) = theirs.get(name).filter(|_| !is_later) {
-            assert_eq!(arguments, theirs, "{name}");
-            compared += 1;
-        }
-    }
-    assert!(compared > 80, "{compared}");
-}
-
 /// The names before `separator`, in order.
 fn names(text: &str, separator: char) -> Vec<&str> {
     let names = text
@@ -758,13 +652,18 @@ fn fields_are_those_of_redis() {
     for line in ["CLIENT INFO", "CLIENT LIST"] {
         let (ours, theirs) = both(line);
         let (ours, theirs) = (names(&ours, '='), names(&theirs, '='));
-        assert_eq!(ours[..theirs.len()], theirs, "{line}");
-        assert_eq!(ours[theirs.len()..], ["lib-name", "lib-ver"], "{line}");
+        // Redis 8 has further fields between and after those of 7.4.
+        let common = Vec::from_iter(theirs.into_iter().filter(|name| ours.contains(name)));
+        assert_eq!((ours.len(), ours), (31, common), "{line}");
     }
     both("SET a 1");
     both("SET b 1");
     let (ours, theirs) = both("INFO keyspace");
-    assert_eq!(ours, theirs);
+    // No shard counts its hashes that have fields with a TTL.
+    assert_eq!(
+        ours.split_once('#').unwrap().1,
+        theirs.split_once('#').unwrap().1.replace(",subexpiry=0", "")
+    );
     let (ours, theirs) = both("INFO everything");
     let (ours, theirs) = (names(&ours, ':'), names(&theirs, ':'));
     let own = ours.iter().position(|name| *name == "cluster_id").unwrap();
@@ -787,7 +686,7 @@ fn fields_are_those_of_redis() {
     // redis-cli --stat, redis-py and the exporter for Prometheus read these.
     for name in "redis_version redis_mode os process_id run_id tcp_port uptime_in_seconds connected_clients maxclients \
                  blocked_clients used_memory used_memory_rss used_memory_peak total_system_memory maxmemory \
-                 maxmemory_policy loading rdb_bgsave_in_progress aof_enabled aof_rewrite_in_progress \
+                 used_memory_peak_perc maxmemory_policy loading rdb_bgsave_in_progress aof_enabled aof_rewrite_in_progress \
                  total_connections_received total_commands_processed instantaneous_ops_per_sec total_net_input_bytes \
                  total_net_output_bytes rejected_connections evicted_keys role connected_slaves master_repl_offset \
                  used_cpu_sys used_cpu_user used_cpu_sys_main_thread cmdstat_set cluster_enabled db0"

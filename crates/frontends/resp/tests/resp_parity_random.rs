@@ -220,44 +220,37 @@ fn random_commands_answer_alike() {
 #[ignore = "needs redis-server"]
 fn numbers_of_arguments_are_those_of_redis() {
     let redis = Redis::start();
-    let (mut ours, mut store) = (Harness::new(view(&[0]), 1), FakeStore::new(view(&[0]).routes));
-    let list = ours.ask(&mut store, "COMMAND LIST");
-    // Commands that only Quorate has, those whose reply is about the server, and those that change later replies.
+    // Commands whose reply is about the server, and those that change later replies.
     let skipped = [
-        "cas",
-        "ifunchanged",
-        "watchmark",
         "dump",
-        "once",
-        "quorate",
-        "raw",
-        "txn",
-        "command",
         "info",
         "time",
-        "cluster",
         "role",
-        "sentinel",
         "asking",
         "readonly",
         "readwrite",
         "quit",
-        "config",
-        "client",
         "debug",
         "hello",
         "lastsave",
         "monitor",
         "multi",
     ];
-    let names: Vec<&str> = list.split("\r\n").skip(2).step_by(2).collect();
+    let mut names = crate::command_table::common(&mut Pair::new(&redis));
+    names.retain(|name| !name.contains('|'));
+    names.extend(
+        [
+            "acl", "function", "latency", "memory", "module", "object", "pubsub", "script", "slowlog",
+            "xgroup", "xinfo",
+        ]
+        .map(String::from),
+    );
     for protocol in ["HELLO 2", "HELLO 3"] {
         let mut pair = Pair::new(&redis);
         pair.lines(protocol);
         for name in names
             .iter()
-            .filter(|name| !crate::resp_parity::LATER.contains(name))
-            .filter(|name| !skipped.contains(name) && !name.ends_with("subscribe") && !name.is_empty())
+            .filter(|name| !skipped.contains(&name.as_str()) && !name.ends_with("subscribe"))
         {
             // From two on they have two faults. Redis names the unknown function, and we the number of keys, without which
             // the command reaches no shard.

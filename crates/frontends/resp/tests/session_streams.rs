@@ -90,7 +90,7 @@ impl Model {
             "DBSIZE" => format!(":{}\r\n", self.values.len()),
             "ECHO" => bulk(&words[1]),
             "PING" => "+PONG\r\n".into(),
-            other => format!("-ERR unknown command '{other}', with args beginning with: \r\n"),
+            other => format!("-ERR unknown command '{other}'\r\n"),
         }
     }
 }

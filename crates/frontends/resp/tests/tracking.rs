@@ -185,3 +185,19 @@ fn options_and_errors_are_those_of_redis() {
     }
     pair.finish();
 }
+
+#[test]
+fn broadcast_names_the_keys_of_a_prefix_in_one_message() {
+    let (mut client, mut store) = connect();
+    client.ask(
+        &mut store,
+        "CLIENT TRACKING OFF\r\nCLIENT TRACKING ON BCAST PREFIX a PREFIX b",
+    );
+    let keys = ["b1", "a2", "c", "a1", "a2"].map(Bytes::from);
+    assert!(client.session.invalidate(Some(&keys), &client.view.access));
+    let head = ">2\r\n$10\r\ninvalidate\r\n";
+    assert_eq!(
+        client.output(),
+        format!("{head}*2\r\n$2\r\na1\r\n$2\r\na2\r\n{head}*1\r\n$2\r\nb1\r\n")
+    );
+}

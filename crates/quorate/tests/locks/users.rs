@@ -198,7 +198,7 @@ fn refusals_are_counted_and_told_and_no_secret_is() {
     for told in [
         "login failed user=\"app\"",
         "times=10",
-        "user app on #<hidden> ~a",
+        "user app on sanitize-payload #<hidden> ~a",
         "command=\"FLUSHALL\"",
     ] {
         assert_has(log(node), told);

@@ -61,10 +61,10 @@ fn transactions_take_any_keys_and_commands() {
 
     let id = line.send("ONCE OPEN").read();
     let [first, repeat] = [&mut *line, &mut *other].map(|line| {
-        expect(line, "MULTI; INFO stats; GET a", "+OK");
+        expect(line, "MULTI; INFO cluster; INCR once", "+OK");
         line.send(&format!("ONCE {id} 9 EXEC")).read()
     });
-    assert!(first.starts_with("# Stats") && first == repeat, "{repeat}");
+    assert!(first.starts_with("# Cluster") && first == repeat, "{repeat}");
     for line in [line, other] {
         expect(
             line,

@@ -129,8 +129,8 @@ def check_transaction(client):
         expect(pipe.execute(), [1, 1], "MULTI")
     with client.pipeline() as pipe:
         pipe.incr("in-transaction")
-        pipe.config_resetstat()
-        expect_error(pipe.execute, "not allowed in transactions", "MULTI with CONFIG")
+        pipe.execute_command("QUORATE", "STATUS")
+        expect_error(pipe.execute, "not allowed in transactions", "MULTI with QUORATE")
     expect(client.get("in-transaction"), None, "GET after a refused transaction")
     expect(client.delete("members"), 1, "DEL of a set")
 

@@ -39,6 +39,18 @@ wire! {
         Monitor = 4,
         /// Asks for a [`ClientsMessage::Report`].
         Survey(Subject) = 5,
+        /// Holds back the commands of all clients, for `CLIENT PAUSE`. This and the following queries need
+        /// [`Redis8Behavior`](crate::Feature::Redis8Behavior).
+        Pause {
+            /// For how long, from the arrival of the query.
+            ms: u64,
+            /// Whether all commands wait, and not only the writes.
+            stops_reads: bool,
+        } = 6,
+        /// Ends a pause, for `CLIENT UNPAUSE`.
+        Unpause = 7,
+        /// Asks for a line that describes the node's longest-running function, for `FUNCTION STATS`.
+        RunningFunction = 8,
     }
 
     /// A query about clients, or its response.

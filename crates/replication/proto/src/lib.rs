@@ -108,7 +108,7 @@ pub use registration::{
     StoreRecord, ZONE, are_labels,
 };
 pub use relay::{CircuitBody, CircuitHello, CircuitMessage, SendOrder};
-pub use reply::{OpenArray, Reply, ReplyCursor, ReplyWriter, Resp, Token, double};
+pub use reply::{Elements, OpenArray, Reply, ReplyCursor, ReplyWriter, Resp, Token, double};
 pub use roles::Roles;
 pub use safe_point::{SafePoint, SafePointCommand, SafePointHold};
 pub use session::{AnswerRow, HeldAnswer, Kept, Session, SessionRow, SessionTotals, SessionWrite};

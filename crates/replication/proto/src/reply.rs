@@ -104,13 +104,8 @@ impl Reply {
     /// The bytes are not exactly one reply.
     pub fn decode(tokens: Bytes) -> Result<Self, DecodeError> {
         let reply = Self(tokens);
-        // How many replies are still to come.
-        let mut open = 1u64;
         let mut reader = Reader::new(&reply.0);
-        while open > 0 {
-            open -= 1;
-            open += Token::take(&mut reader, "reply")?.follow().0;
-        }
+        skip_reply(&mut reader)?;
         reader.finish("reply")?;
         Ok(reply)
     }
@@ -156,10 +151,44 @@ impl Reply {
         })
     }
 
+    /// The elements of an array. `None` for any other reply.
+    #[must_use]
+    pub fn elements(&self) -> Option<Elements> {
+        let mut reader = Reader::new(&self.0);
+        let is_array = matches!(Token::take(&mut reader, "reply"), Ok(Token::Array(_)));
+        is_array.then(|| Elements(self.0.slice(reader.at()..)))
+    }
+
     /// Appends the reply, encoded as RESP.
     pub fn write(&self, version: Resp, out: &mut impl BufMut) {
         ReplyCursor::default().write(self, version, usize::MAX, out, |_, _| false);
     }
+}
+
+/// An iterator over the elements of an array, which share its memory.
+#[derive(Debug, Default)]
+pub struct Elements(Bytes);
+
+impl Iterator for Elements {
+    type Item = Reply;
+
+    fn next(&mut self) -> Option<Reply> {
+        let mut reader = Reader::new(&self.0);
+        skip_reply(&mut reader).ok()?;
+        let end = reader.at();
+        Some(Reply(self.0.split_to(end)))
+    }
+}
+
+/// Reads past one reply, with all that is nested in it.
+fn skip_reply(reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+    // How many replies are still to come.
+    let mut open = 1u64;
+    while open > 0 {
+        open -= 1;
+        open += Token::take(reader, "reply")?.follow().0;
+    }
+    Ok(())
 }
 
 /// A position in a reply, for encoding a long one as RESP in slices.

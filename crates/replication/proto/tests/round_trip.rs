@@ -408,6 +408,12 @@ fn questions_about_clients_come_back_as_they_were() {
             client: 7,
             with_error: true,
         },
+        ClientsQuery::Pause {
+            ms: u64::MAX,
+            stops_reads: true,
+        },
+        ClientsQuery::Unpause,
+        ClientsQuery::RunningFunction,
     ];
     let asked = queries.map(|query| ClientsMessage::Ask { number: 1, query });
     let found = [None, Some("id=7\n".into())].map(|lines| ClientsMessage::Found { number: 1, lines });

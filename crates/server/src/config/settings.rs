@@ -189,6 +189,11 @@ settings! {
         ///
         /// Without it, a new node [takes `single` from its cluster](commands.md#modes).
         redis_mode: Choice<RedisMode> as RedisMode = RedisMode::Proxy;
+        /// Whether a node that is not in cluster mode answers `CLUSTER SLOTS` and the like.
+        ///
+        /// Turn it off for libraries that take such an answer for a Redis Cluster, as rueidis does. Cluster clients
+        /// then cannot connect. See [differences.md](reference/differences.md#cluster-topology).
+        cluster_probes: Choice<Switch> as bool = Switch::On;
         /// Name of the master for clients with Sentinel settings.
         ///
         /// It has 1 to 64 letters, digits and `-_.:`. See [failover.md](failover.md#sentinel-settings).

@@ -35,6 +35,8 @@ impl Node {
             view: NodeView {
                 regions: Vec::new(),
                 leaders: Default::default(),
+                answers_cluster_probes: true,
+                pause: None,
                 store: StoreId(1),
                 cluster: ClusterId(1),
                 mode_default: RouteMode::Proxy,

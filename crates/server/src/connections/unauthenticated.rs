@@ -62,10 +62,15 @@ impl Connections {
 
     /// Tells all sessions that the users have changed, and resumes the sessions that were waiting for that.
     pub(crate) fn users_changed(&mut self, access: &Access) {
+        self.resume_if(|session| session.users_changed(access));
+    }
+
+    /// Calls `has_work` on every session, and queues those for which it returns true.
+    pub(crate) fn resume_if(&mut self, mut has_work: impl FnMut(&mut quorate_resp::ClientSession) -> bool) {
         for at in 0..self.places.len() {
             if self
                 .get(at)
-                .is_some_and(|connection| connection.session.users_changed(access))
+                .is_some_and(|connection| has_work(&mut connection.session))
             {
                 self.queue(at);
             }

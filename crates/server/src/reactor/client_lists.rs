@@ -1,5 +1,5 @@
-//! Scatter-gather over all nodes, for CLIENT LIST, KILL and UNBLOCK, MONITOR, and surveys (hot keys, slow commands,
-//! whether a node may stop).
+//! Scatter-gather over all nodes, for CLIENT LIST, KILL, UNBLOCK and PAUSE, MONITOR, FUNCTION STATS, and surveys (hot
+//! keys, slow commands, whether a node may stop).
 //!
 //! The first worker sends a numbered question to each node and collects the answers until a deadline. Within a node,
 //! the question passes from worker to worker.
@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use quorate_api::{Done, Failed, Fault, Field, Survey};
 use quorate_proto::{ClientsMessage, ClientsQuery, Feature, PeerMessage, Seen, StopReport, Subject};
-use quorate_resp::{ClientSession, reply_about_clients, write_field};
+use quorate_resp::{ClientSession, Pause, write_field};
 use quorate_storage::StoreId;
 use quorate_store::RequestId;
 
@@ -63,7 +63,10 @@ pub(super) fn first_client_id(store: StoreId) -> u64 {
 /// Whether a question gets a partial answer if some nodes stay silent. These questions are asked precisely when
 /// something is wrong.
 fn allows_partial_answer(query: &ClientsQuery) -> bool {
-    matches!(query, ClientsQuery::Monitor | ClientsQuery::Survey(_))
+    matches!(
+        query,
+        ClientsQuery::Monitor | ClientsQuery::Survey(_) | ClientsQuery::RunningFunction
+    )
 }
 
 impl Reactor {
@@ -105,8 +108,9 @@ impl Reactor {
     ) -> Result<(), RunError> {
         if self.client_lists.open.len() >= OPEN_MAX {
             // The monitor's worker asks for the feeds again within a second anyway.
-            if *query == ClientsQuery::Monitor {
-                return self.end_pending_action(id, |writer| writer.ok());
+            // FUNCTION STATS can do without the running function.
+            if matches!(query, ClientsQuery::Monitor | ClientsQuery::RunningFunction) {
+                return self.give_lines(id, query.clone(), String::new());
             }
             let text = "ERR too many cluster-wide client queries are in progress; try again";
             return self.end_question(id, Err(Fault::Refused.because(text)));
@@ -114,7 +118,7 @@ impl Reactor {
         let only = match query {
             ClientsQuery::Unblock { client, .. } => Some(*client),
             ClientsQuery::Kill { filter, .. } => filter.id,
-            ClientsQuery::List { .. } | ClientsQuery::Monitor | ClientsQuery::Survey(_) => None,
+            _ => None,
         };
         let mut awaited = match query {
             ClientsQuery::Survey(Subject::Stop { .. }) => self.stores_to_ask_about_stop(),
@@ -193,6 +197,19 @@ impl Reactor {
                 };
                 self.tell_about_clients(from, ClientsMessage::Report { number, seen })
             }
+            ClientsMessage::Ask {
+                number,
+                query: ClientsQuery::RunningFunction,
+            } => {
+                let line = self.view.view().diagnosis.running_function(self.times.wall_ms);
+                self.tell_about_clients(
+                    from,
+                    ClientsMessage::Found {
+                        number,
+                        lines: Some(line.into()),
+                    },
+                )
+            }
             ClientsMessage::Ask { number, query } => self.find_clients((from, number), query, String::new()),
             ClientsMessage::Found { number, lines } => self.take_lines(from, number, lines),
             ClientsMessage::Report { number, seen } => {
@@ -236,6 +253,21 @@ impl Reactor {
                 .connections
                 .place_of_number(client)
                 .map_or(0..0, |at| at..at + 1),
+            ClientsQuery::Pause { ms, stops_reads } => {
+                let until_us = self.times.mono_us.saturating_add(ms.saturating_mul(1000));
+                self.view.set_pause(Some(
+                    Pause {
+                        until_us,
+                        stops_reads,
+                    }
+                    .after(self.view.view().pause),
+                ));
+                0..0
+            }
+            ClientsQuery::Unpause => {
+                self.end_pause();
+                0..0
+            }
             _ => self.connections.places(),
         };
         // A client that kills itself still gets its reply. Other victims are closed at once, since they may not be
@@ -265,13 +297,19 @@ impl Reactor {
         })
     }
 
+    fn end_pause(&mut self) {
+        self.view.set_pause(None);
+        self.connections.resume_if(ClientSession::release);
+    }
+
     fn take_lines(&mut self, from: StoreId, number: u64, lines: Option<Bytes>) -> Result<(), RunError> {
         let open = &mut self.client_lists.open;
         let held: usize = open.values().map(|question| question.lines.len()).sum();
         let Some(mut question) = open.remove(&number) else {
             return Ok(());
         };
-        let Some(lines) = lines.filter(|lines| held + lines.len() <= BYTES_MAX) else {
+        let is_list = matches!(question.query, ClientsQuery::List { .. });
+        let Some(lines) = lines.filter(|lines| !is_list || held + lines.len() <= BYTES_MAX) else {
             return self.end_pending_action(question.id, |writer| {
                 writer.error(b"ERR the lists of clients are longer than 32 MiB; ask by TYPE or ID")
             });
@@ -295,7 +333,7 @@ impl Reactor {
             ..
         } = question;
         let ClientsQuery::Survey(subject) = query else {
-            return self.end_pending_action(id, move |writer| reply_about_clients(&query, &lines, writer));
+            return self.give_lines(id, query, lines);
         };
         let view = self.view.view();
         if query == RESERVE_STOP && survey.allows_stop(view.store) {
@@ -309,6 +347,16 @@ impl Reactor {
             self.view.all_routes(),
         );
         self.end_question(id, Ok(listed))
+    }
+
+    /// Sends the lines of the nodes to the session that asked.
+    fn give_lines(&mut self, id: RequestId, query: ClientsQuery, lines: String) -> Result<(), RunError> {
+        self.on_worker(self.worker_of(id), move |worker| {
+            worker.complete(id, |session, context| {
+                session.complete_clients(id, &query, &lines, context)
+            });
+            Ok(())
+        })
     }
 
     /// Sends the result to the typed call or session that asked.
@@ -325,9 +373,17 @@ impl Reactor {
         }
     }
 
-    /// Ends the questions that a node has not answered in time.
+    /// Ends the questions that a node has not answered in time, and a pause whose time is over.
     pub(super) fn expire_client_lists(&mut self) -> Result<(), RunError> {
         let now_us = self.times.mono_us;
+        if self
+            .view
+            .view()
+            .pause
+            .is_some_and(|pause| pause.until_us <= now_us)
+        {
+            self.end_pause();
+        }
         while let Some((&number, _)) = self
             .client_lists
             .open

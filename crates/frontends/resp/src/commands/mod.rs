@@ -47,5 +47,8 @@ pub(crate) fn integer(text: &[u8]) -> Result<i64, Failure> {
     parse_i64(text).ok_or(Failure::NotAnInteger)
 }
 
+/// Redis's hint that a cluster client is to send a command to every node.
+pub(crate) const TO_ALL_NODES: &str = "request_policy:all_nodes response_policy:all_succeeded";
+
 /// A command's handler.
 pub(crate) type Handler = fn(&mut ClientSession, &Args, &mut ClientContext<'_>) -> Handled;

@@ -8,7 +8,7 @@ use quorate_proto::{Subject, Topic, TopicKind};
 
 use super::table::CommandSpec;
 use super::{once, ordered};
-use crate::failure;
+use crate::failure::{self, Text};
 use crate::wire::Args;
 
 pub(crate) enum Refused {
@@ -122,6 +122,30 @@ pub(crate) fn check(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
         Some(option) if !user.may_read_any_key(&request) => Err(Refused::SortOption(option)),
         _ => Ok(()),
     }
+}
+
+/// Redis's words for a missing permission. They name no key or channel, since errors end up in applications' logs.
+pub(crate) fn explain(user: &[u8], denial: Denial, object: &[u8]) -> Text {
+    match denial {
+        Denial::Command => explain_in_full(user, denial, object),
+        Denial::Key(_) => "No permissions to access a key".into(),
+        Denial::Channel(_) => "No permissions to access a channel".into(),
+    }
+}
+
+/// Like [`explain`], but always names the user and the object.
+pub(crate) fn explain_in_full(user: &[u8], denial: Denial, object: &[u8]) -> Text {
+    let (verb, what) = match denial {
+        Denial::Command => ("run", "' command"),
+        Denial::Key(_) => ("access", "' key"),
+        Denial::Channel(_) => ("access", "' channel"),
+    };
+    let middle = format!(" has no permissions to {verb} the '");
+    [
+        failure::quoting("User ", user, &middle),
+        failure::quoting("", object, what),
+    ]
+    .concat()
 }
 
 /// Whether a user may stay subscribed to a topic.

@@ -26,8 +26,8 @@ commands! {
     for Handler { group: "pubsub" }
 
     /// Listen for messages published to channels matching the given patterns
-    "psubscribe" "pattern(pattern)..." => subscribe {
-        arity: -2, flags: "pubsub noscript loading stale", while_subscribed: true, alone: true,
+    "psubscribe" "pattern..." => subscribe {
+        arity: -2, flags: "denyoom pubsub noscript loading stale", while_subscribed: true, alone: true,
         since: "2.0.0", complexity: "O(N), N being the number of channels",
     }
 
@@ -74,14 +74,14 @@ commands! {
 
     /// Listen for messages published to the given shard channels
     "ssubscribe" "shardchannel..." => subscribe {
-        arity: -2, flags: "pubsub noscript loading stale", keys: &[keys_from(1, "not_key")], while_subscribed: true,
-        alone: true,
+        arity: -2, flags: "denyoom pubsub noscript loading stale", keys: &[keys_from(1, "not_key")],
+        while_subscribed: true, alone: true,
         since: "7.0.0", complexity: "O(N), N being the number of channels",
     }
 
     /// Listen for messages published to the given channels
     "subscribe" "channel..." => subscribe {
-        arity: -2, flags: "pubsub noscript loading stale", while_subscribed: true, alone: true,
+        arity: -2, flags: "denyoom pubsub noscript loading stale", while_subscribed: true, alone: true,
         since: "2.0.0", complexity: "O(N), N being the number of channels",
     }
 
@@ -253,13 +253,22 @@ impl ClientSession {
 
     /// Whether so much output waits that no more messages may be pushed to the client.
     pub(crate) fn is_backlogged(&self) -> bool {
-        self.output.len() + self.replies.bytes() > SUBSCRIBER_BYTES_MAX
+        let after_exec = self
+            .remainder
+            .as_ref()
+            .map_or(0, |remainder| remainder.pushed_bytes());
+        self.output.len() + self.replies.bytes() + after_exec > SUBSCRIBER_BYTES_MAX
     }
 
     /// Writes an out-of-band message. Returns false if the client has fallen too far behind.
     pub(crate) fn push(&mut self, write: impl FnOnce(&mut Writer<'_>)) -> bool {
         if self.is_backlogged() {
             return false;
+        }
+        let protocol = self.protocol;
+        if let Some(later) = self.after_exec() {
+            write(&mut Writer::new(later, protocol));
+            return true;
         }
         // The message may overtake the replies in flight, unless one of them is partly sent or is a barrier.
         if matches!(self.replies.head(), Some(Entry::Long(_)))
@@ -288,7 +297,7 @@ impl ClientSession {
 
     /// Refuses a command that is not allowed in subscriber mode. Returns whether it was refused.
     pub(crate) fn refuse_in_subscriber_mode(&mut self, spec: &CommandSpec) -> bool {
-        if spec.while_subscribed {
+        if spec.while_subscribed || self.executing.is_nested {
             return false;
         }
         let text = format!(
@@ -369,6 +378,11 @@ fn subscribe(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'
         return data::unknown(session, args, ctx);
     }
     let (command, kind) = kind_of(args);
+    if kind == TopicKind::Sharded && session.executing.is_nested {
+        return Err(Failure::Fixed(
+            "ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client",
+        ));
+    }
     let (bytes_max, too_long) = match kind {
         TopicKind::Pattern => (PATTERN_BYTES_MAX, "ERR a pattern has at most 1024 bytes"),
         _ => (CHANNEL_BYTES_MAX, "ERR a channel has at most 65536 bytes"),

@@ -19,12 +19,13 @@ static FILES: &[&[Command<Handler>]] = &[
     super::blocking::COMMANDS,
     super::client::COMMANDS,
     super::client::kill::COMMANDS,
+    super::client::pause::COMMANDS,
     super::cluster::COMMANDS,
     super::server::command_info::COMMANDS,
     super::server::config::COMMANDS,
+    super::server::memory::COMMANDS,
     super::client::basic::COMMANDS,
     super::data::COMMANDS,
-    super::diagnosis::COMMANDS,
     super::diagnosis::monitor::COMMANDS,
     super::diagnosis::slow_log::COMMANDS,
     super::diagnosis::latency_monitor::COMMANDS,
@@ -39,9 +40,11 @@ static FILES: &[&[Command<Handler>]] = &[
     super::server::info::COMMANDS,
     super::tracking::COMMANDS,
     super::transactions::COMMANDS,
+    super::transactions::watch::COMMANDS,
 ];
 
 /// A command's declaration, with the data derived from it.
+#[derive(Debug)]
 pub(crate) struct CommandSpec {
     declared: Spec,
     /// `None` for a command on keys, and for a container that needs a subcommand.
@@ -53,6 +56,9 @@ pub(crate) struct CommandSpec {
     pub(crate) subcommands: &'static [CommandSpec],
     /// Whether it may block its connection.
     pub(crate) blocks: bool,
+    /// Whether it is a command of Redis that no shard can run, so that a node answers it even in a transaction or a
+    /// script. Quorate's own commands are not among them: they would not be atomic with the others.
+    pub(crate) is_for_node: bool,
     counters: CommandCounters,
     class: Option<Class>,
 }
@@ -75,12 +81,17 @@ impl CommandSpec {
         } else {
             Access::Other
         };
+        let container = container_of(command);
+        let family = container.unwrap_or(command.name);
+        let in_shard = commands::find(family.as_bytes());
+        let is_own = matches!(family, "once" | "quorate" | "raw" | "txn" | "watchmark");
         Self {
             declared: command.spec,
             handler: command.function,
-            in_shard: commands::find(container_of(command).unwrap_or(command.name).as_bytes()),
+            in_shard,
             subcommands: Self::within(Some(command.name), all),
             blocks: command.has_flag("blocking"),
+            is_for_node: command.function.is_some() && (in_shard.is_none() || container.is_some()) && !is_own,
             counters: CommandCounters::allocate(),
             class: Class::of(command.group, access),
         }
@@ -91,6 +102,11 @@ impl CommandSpec {
     fn within(container: Option<&str>, all: &[Command<Handler>]) -> &'static [Self] {
         let within = all.iter().filter(|command| container_of(command) == container);
         Vec::from_iter(within.map(|command| Self::new(command, all))).leak()
+    }
+
+    /// Whether the command may change data or publish a message.
+    pub(crate) fn may_write(&self) -> bool {
+        self.writes || self.has_flag("write")
     }
 
     /// The counters of the command's calls.

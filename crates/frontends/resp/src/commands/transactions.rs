@@ -1,35 +1,35 @@
-//! Transactions: MULTI, EXEC, DISCARD, WATCH and UNWATCH.
+//! Transactions: MULTI, EXEC and DISCARD.
 //!
 //! The session (a connection's state) queues the commands between MULTI and EXEC. EXEC sends them as one request to the
 //! shard that has all their keys, or to the coordinator of cross-shard transactions, so that nothing runs in between.
-//!
-//! WATCH is optimistic concurrency control. It asks the shard's leader for a mark (a version token) of each key. EXEC
-//! sends the marks along, and the leader uses them to tell whether a key has changed (rules V). With WATCHMARK and
-//! IFUNCHANGED the client keeps the marks itself, and can use them on any connection.
+//! Commands that no shard can run, such as CLIENT or CONFIG, follow on the client's node: see `remainder`. `watch` has
+//! WATCH.
 //!
 //! Until the cluster's version supports transactions, they are refused as a whole. MULTI is accepted even then: after
 //! an error reply to it, some clients read no further replies, and others send neither EXEC nor DISCARD.
-//!
-//! The rules are listed in `docs/internals/rules.md`.
 
-use std::collections::BTreeSet;
+pub(crate) mod remainder;
+pub(crate) mod watch;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_model_redis::commands::NODE_TEXT;
+use quorate_model_redis::commands::functions::is_on_libraries;
 use quorate_model_redis::scripts::ScriptCall;
-use quorate_model_redis::{cross_shard, watches};
-use quorate_proto::{Answer, Feature, Token};
+use quorate_model_redis::{cross_shard, slot_of};
+use quorate_proto::Feature;
 use quorate_store::{ReadFrom, RouteMode};
 
 use super::data::{self, Prepared};
-use super::server::info;
-use super::table::{self, CommandSpec};
-use super::{Handler, commands, once};
+use super::table::CommandSpec;
+use super::{Handler, commands, once, scripts};
 use crate::connection::reply::Shape;
 use crate::connection::reply_queue::Entry;
 use crate::connection::{ClientContext, ClientSession};
 use crate::failure::{Failure, Handled, Text};
 use crate::wire::Args;
+use remainder::Remainder;
+use watch::Watched;
 
 commands! {
     for Handler { group: "transactions", acl: "transaction" }
@@ -47,35 +47,10 @@ commands! {
         since: "1.2.0", complexity: "Depends on commands in the transaction",
     }
 
-    /// Run the transaction only if keys have not changed since WATCHMARK
-    "ifunchanged" "key_mark(key mark)..." => if_unchanged {
-        arity: -3, flags: "noscript loading stale fast allow_busy", keys: &[key_range(1, -1, 2, "RO")],
-        skips_queue: true,
-        since: "1.0.0", complexity: "O(1) for every key",
-    }
-
     /// Mark the start of a transaction block
     "multi" => multi {
         arity: 1, flags: "noscript loading stale fast allow_busy", skips_queue: true, sets_context: true,
         since: "1.2.0", complexity: "O(1)",
-    }
-
-    /// Forget about all watched keys
-    "unwatch" => unwatch {
-        arity: 1, flags: "noscript loading stale fast allow_busy", since: "2.2.0", complexity: "O(1)",
-    }
-
-    /// Watch the given keys to determine execution of the MULTI/EXEC block
-    "watch" "key..." => watch {
-        arity: -2, flags: "noscript loading stale fast allow_busy", keys: &[keys_from(1, "RO")], skips_queue: true,
-        sets_context: true, alone: true,
-        since: "2.2.0", complexity: "O(1) for every key",
-    }
-
-    /// Watch keys for a transaction on any connection
-    "watchmark" "key..." => watch_mark {
-        arity: -2, flags: "noscript loading stale fast allow_busy", keys: &[keys_from(1, "RO")],
-        since: "1.0.0", complexity: "O(1) for every key",
     }
 }
 
@@ -83,15 +58,9 @@ commands! {
 const REFUSED: Failure =
     Failure::Fixed("ERR transactions (MULTI) are not supported; the command was not run");
 const ABORTED: Failure = Failure::Fixed("EXECABORT Transaction discarded because of previous errors.");
-const OTHER_DATABASE: &str = "ERR keys of another database are watched";
-const BAD_MARK: &str = "ERR invalid mark, must be the 32 hexadecimal digits that WATCHMARK gave";
 
 /// The most arguments of a transaction: as many as one command may have.
 const ARGUMENTS_MAX: usize = 1 << 20;
-
-/// The limit on the memory that one transaction's watched keys take at their leader. If they took more than the leader
-/// keeps, EXEC could never succeed.
-const WATCHED_BYTES_MAX: usize = watches::BYTES_MAX / 2;
 
 /// The size of the commands queued for EXEC. They become one log entry, which must fit into one message.
 #[derive(Clone, Copy, Debug, Default)]
@@ -122,31 +91,16 @@ impl Size {
         (self.arguments, self.bytes) = (arguments, bytes);
         Ok(())
     }
-
-    /// Adds a command that watches keys, and has `step` arguments for each key.
-    fn add_watch(&mut self, args: &Args, step: usize, ctx: &ClientContext<'_>) -> Result<(), Text> {
-        let keys = args.iter().skip(1).step_by(step);
-        let watched_bytes =
-            self.watched_bytes + keys.map(|key| watches::WATCH_BYTES + key.len()).sum::<usize>();
-        if watched_bytes > WATCHED_BYTES_MAX {
-            let each = watches::WATCH_BYTES;
-            return Err(format!(
-                "ERR the watched keys take more than {WATCHED_BYTES_MAX} bytes; each counts {each} plus its length"
-            )
-            .into());
-        }
-        self.add(args, (args.len() - 1) / step * size_of::<u128>(), ctx)?;
-        self.watched_bytes = watched_bytes;
-        Ok(())
-    }
 }
 
 /// The commands between MULTI and EXEC.
 #[derive(Debug, Default)]
 pub(crate) struct Transaction {
-    /// The queued commands. If the node has rewritten one, the client's original is kept for permission checks and
-    /// tracking.
-    commands: Vec<(Prepared, Option<Args>)>,
+    commands: Vec<Queued>,
+    /// By digest, the texts of each SCRIPT LOAD that runs on the node, and so too late for a queued EVALSHA.
+    loaded: BTreeMap<Bytes, Bytes>,
+    /// Whether an AUTH, or a HELLO with AUTH, is queued.
+    logs_in: bool,
     /// Includes the watched keys.
     size: Size,
     /// A command was refused, so none will run.
@@ -155,36 +109,67 @@ pub(crate) struct Transaction {
     needs_recheck: bool,
 }
 
-/// The watched keys.
-#[derive(Debug, Default)]
-pub(crate) struct Watched {
-    /// Each key with its mark.
-    keys: Vec<(Bytes, u128)>,
-    /// The keys of the last WATCH, until their marks arrive.
-    asked: Vec<Bytes>,
-    /// A WATCH has failed, and the next one was not a retry of it.
-    has_missed: bool,
-    size: Size,
-    /// The database of the watched keys.
-    database: u8,
-}
-
-impl Watched {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.keys.is_empty()
+impl Transaction {
+    /// How many commands are queued.
+    pub(crate) fn len(&self) -> usize {
+        self.commands.len()
     }
 
-    /// Takes the marks of the keys in `asked`.
-    pub(crate) fn answered(&mut self, answer: &Answer) {
-        let marks = watches::numbers(answer);
-        if marks.len() == self.asked.len() {
-            self.keys.extend(self.asked.drain(..).zip(marks));
+    /// Whether EXEC may change data.
+    pub(crate) fn writes(&self) -> bool {
+        self.commands.iter().any(|queued| queued.spec.may_write())
+    }
+
+    /// Whether the last command was queued for a shard. One for the node is monitored and audited when it runs.
+    pub(crate) fn has_queued_for_shard(&self) -> bool {
+        self.commands.last().is_some_and(|last| last.prepared.is_some())
+    }
+
+    /// Leaves FUNCTION to the node if the transaction has business with other shards than that of the libraries. Not if
+    /// it also calls functions: the calls would run first, and miss the change.
+    fn leave_libraries_to_node(&mut self, is_watching: bool) {
+        let for_shards = || self.commands.iter().filter_map(|queued| queued.prepared.as_ref());
+        let has_others = for_shards().any(|command| !is_on_libraries(command.words()));
+        let has_calls = self
+            .commands
+            .iter()
+            .any(|queued| queued.spec.name.starts_with("fcall"));
+        if has_others || is_watching {
+            for queued in &mut self.commands {
+                let may_follow = !has_calls || !queued.spec.writes;
+                queued
+                    .prepared
+                    .take_if(|command| may_follow && is_on_libraries(command.words()));
+            }
         }
+    }
+}
+
+/// A command that waits for EXEC.
+///
+/// Invariant: it has `prepared`, `sent`, or both.
+#[derive(Debug)]
+struct Queued {
+    spec: &'static CommandSpec,
+    /// The command for the shard. `None` if it runs on the node.
+    prepared: Option<Prepared>,
+    /// The command as the client sent it, unless `prepared` has the same words.
+    sent: Option<Args>,
+}
+
+impl Queued {
+    fn args(&self) -> Args {
+        let prepared = || self.prepared.as_ref().map(Prepared::args);
+        self.sent
+            .clone()
+            .or_else(prepared)
+            .unwrap_or_else(|| Args::of(&[]))
     }
 }
 
 impl ClientSession {
     /// Queues a command for EXEC if a transaction is open. Returns false if the command is to run now.
+    #[inline]
     pub(crate) fn queue(
         &mut self,
         spec: Result<&'static CommandSpec, &Text>,
@@ -195,76 +180,126 @@ impl ClientSession {
         if self.transaction.is_none() || spec.is_ok_and(ends) {
             return false;
         }
-        let script = spec
-            .ok()
-            .filter(|spec| spec.group == "scripting" && self.may_queue_script(spec, ctx));
-        let mut made = script.map(|spec| self.prepare_script(spec, args, ctx));
-        if spec.is_ok_and(|spec| spec.name == "info") && ctx.node.knows(Feature::CrossShard) {
-            let Some(text) = info::for_transaction(self, args, ctx) else {
-                return true;
-            };
-            made = Some(Ok(Prepared::own(
-                Vec::new(),
-                vec![NODE_TEXT.into(), text.into()],
-                false,
-            )));
-        }
-        let allows_cross_shard = self.allows_cross_shard(ctx);
-        let Some(transaction) = &mut self.transaction else {
-            return false;
-        };
-        let is_refused = |spec: &CommandSpec| {
-            // In database 0, commands that run alone go to every shard, which a transaction can do only at the
-            // coordinator.
-            !data::is_known(spec, ctx)
-                || spec.alone && self.routing.database == 0 && !allows_cross_shard
-                || spec.name == "select" && self.routing.mode == RouteMode::Redirect
-        };
-        let queued = if let Err(loading) = ctx.node.refuse_if_loading() {
-            Err(loading.to_string().into_bytes())
-        } else if !ctx.node.knows(Feature::DataTypes) {
-            Err(REFUSED.to_string().into_bytes())
-        } else if let Some(failure) = spec
-            .ok()
-            .and_then(|spec| spec.too_new(args, ctx.node.cluster_version))
-        {
-            Err(failure.text().to_vec())
-        } else {
-            match spec {
-                Err(text) => Err(text.clone()),
-                Ok(spec) if made.is_none() && is_refused(spec) => Err(format!(
-                    "ERR {} is not allowed in transactions",
-                    spec.name.to_uppercase()
-                )
-                .into_bytes()),
-                Ok(_) if transaction.is_aborted => Ok(None),
-                Ok(spec) => {
-                    let sent = made.is_some().then(|| args.clone());
-                    made.unwrap_or_else(|| Ok(Prepared::new(spec, args)))
-                        .and_then(|command| {
-                            let text = command.words().last().filter(|_| spec.name == "info");
-                            let more =
-                                command.key_bytes() + command.script_bytes() + text.map_or(0, Bytes::len);
-                            transaction.size.add(args, more, ctx)?;
-                            Ok(Some((command, sent)))
-                        })
-                }
-            }
-        };
-        match queued {
-            Ok(command) => {
-                transaction.commands.extend(command);
-                if spec.is_ok_and(|spec| spec.is_audited) {
-                    self.audit(args);
-                }
-                self.reply(|writer| writer.simple("QUEUED"));
-            }
+        match self.add_to_transaction(spec, args, ctx) {
+            Ok(()) => self.reply(|writer| writer.simple("QUEUED")),
             Err(text) => {
                 self.fail_transaction();
                 self.reply(|writer| writer.error(&text));
             }
         }
         true
+    }
+
+    /// Checks a command, and keeps it unless the transaction is aborted already.
+    fn add_to_transaction(
+        &mut self,
+        spec: Result<&'static CommandSpec, &Text>,
+        args: &Args,
+        ctx: &ClientContext<'_>,
+    ) -> Result<(), Text> {
+        ctx.node
+            .refuse_if_loading()
+            .map_err(|loading| loading.to_string())?;
+        if !ctx.node.knows(Feature::DataTypes) {
+            return Err(REFUSED.to_string().into());
+        }
+        let spec = spec.map_err(Text::clone)?;
+        if let Some(failure) = spec.too_new(args, ctx.node.cluster_version) {
+            return Err(failure.text().to_vec());
+        }
+        self.check_slot(spec, args, ctx)?;
+        let queued = self.prepare_for_exec(spec, args, ctx)?;
+        let Some(transaction) = self
+            .transaction
+            .as_mut()
+            .filter(|transaction| !transaction.is_aborted)
+        else {
+            return Ok(());
+        };
+        let prepared = queued.prepared.as_ref();
+        // The shards run their commands first, so those would have the permissions of the user before the login.
+        if transaction.logs_in && prepared.is_some() {
+            return Err(
+                "ERR in a transaction, commands on keys cannot follow a login; send it before MULTI".into(),
+            );
+        }
+        transaction.logs_in |=
+            spec.name == "auth" || spec.name == "hello" && (2..args.len()).any(|at| args.is(at, "auth"));
+        let more = prepared.map_or(0, |command| command.key_bytes() + command.script_bytes());
+        transaction.size.add(args, more, ctx)?;
+        if spec.name == "script|load"
+            && prepared.is_none()
+            && let Ok((digest, Some(text))) = scripts::with_digest(args.bytes(2))
+        {
+            transaction.loaded.insert(digest, text);
+        }
+        let is_audited = spec.is_audited && prepared.is_some();
+        transaction.commands.push(queued);
+        if is_audited {
+            self.audit(args);
+        } else if spec.name == "client|caching" {
+            self.anticipate_caching(args);
+        }
+        Ok(())
+    }
+
+    /// Decides whether a command runs in the shard or on the node, or refuses it.
+    fn prepare_for_exec(
+        &mut self,
+        spec: &'static CommandSpec,
+        args: &Args,
+        ctx: &ClientContext<'_>,
+    ) -> Result<Queued, Text> {
+        let is_cluster_select = spec.name == "select" && self.routing.mode == RouteMode::Redirect;
+        // In database 0, commands that run alone go to every shard, which a transaction can do only at the coordinator.
+        let is_out_of_reach = spec.alone && self.routing.database == 0 && !self.allows_cross_shard(ctx);
+        let (prepared, sent) = if spec.group == "scripting" && self.may_queue_script(spec, ctx) {
+            self.find_loaded_script(spec, args);
+            (Some(self.prepare_script(spec, args, ctx)?), Some(args.clone()))
+        } else if (spec.is_for_node || is_cluster_select) && ctx.node.has_queues() {
+            (None, Some(args.clone()))
+        } else if data::is_known(spec, ctx) && !is_out_of_reach && !is_cluster_select {
+            (Some(Prepared::new(spec, args)), None)
+        } else {
+            return Err(format!("ERR {} is not allowed in transactions", spec.name.to_uppercase()).into());
+        };
+        Ok(Queued { spec, prepared, sent })
+    }
+
+    /// Gives an EVALSHA the text that an earlier command of its transaction loads.
+    fn find_loaded_script(&mut self, spec: &CommandSpec, args: &Args) {
+        if spec.name.starts_with("evalsha")
+            && let Some(transaction) = &self.transaction
+            && let Some(text) = transaction.loaded.get(&args.get(1).to_ascii_lowercase()[..])
+        {
+            self.executing.found_script = Some(Ok(Some(text.clone())));
+        }
+    }
+
+    /// In cluster mode, refuses a command with MOVED or CROSSSLOT when it is queued, as Redis Cluster does. Some
+    /// libraries look for a redirect only there. EXEC still gets one if the leader changes meanwhile.
+    fn check_slot(&self, spec: &CommandSpec, args: &Args, ctx: &ClientContext<'_>) -> Result<(), Text> {
+        if self.routing.mode == RouteMode::Proxy || self.routing.is_direct {
+            return Ok(());
+        }
+        let places = spec.key_places(args).unwrap_or_default();
+        let mut slots = places.into_iter().map(|at| slot_of(args.get(at)));
+        let Some(slot) = slots.next() else { return Ok(()) };
+        if slots.any(|other| other != slot) {
+            return Err(Failure::CrossSlot.to_string().into());
+        }
+        let (node, writes) = (ctx.node, spec.may_write());
+        let Some(route) = node.route_of(slot) else {
+            return Ok(());
+        };
+        let reads_here =
+            !writes && self.routing.read_from != ReadFrom::Leader && route.stores.contains(&node.store);
+        match route.leader.and_then(|leader| node.store_info(leader)) {
+            Some(leader) if leader.id != node.store && leader.is_live() && !reads_here => {
+                Err(node.moved_error(slot, leader.id, writes))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Called when a command is refused. If a transaction is open, its EXEC will fail, so the queued commands are
@@ -276,42 +311,6 @@ impl ClientSession {
                 ..Transaction::default()
             };
         }
-    }
-
-    /// Adds the keys of IFUNCHANGED to the watched ones.
-    fn take_marks(&mut self, args: &Args, ctx: &ClientContext<'_>) -> Result<(), Text> {
-        let transaction = self.transaction.as_mut().ok_or("ERR IFUNCHANGED without MULTI")?;
-        if args.len().is_multiple_of(2) {
-            return Err(Failure::Arity("ifunchanged").to_string().into());
-        }
-        if self.watched.database != self.routing.database && !self.watched.keys.is_empty() {
-            return Err(OTHER_DATABASE.into());
-        }
-        if transaction.is_aborted {
-            return Ok(());
-        }
-        transaction.size.add_watch(args, 2, ctx)?;
-        self.watched.size = transaction.size;
-        self.watched.database = self.routing.database;
-        for at in (1..args.len()).step_by(2) {
-            let digits = std::str::from_utf8(args.get(at + 1))
-                .ok()
-                .filter(|digits| digits.len() == 32);
-            let mark = digits
-                .and_then(|digits| u128::from_str_radix(digits, 16).ok())
-                .ok_or(BAD_MARK)?;
-            self.watched
-                .keys
-                .push((Bytes::copy_from_slice(args.get(at)), mark));
-        }
-        Ok(())
-    }
-
-    /// Whether a transaction is open and has not been aborted.
-    pub(crate) fn keeps_commands(&self) -> bool {
-        self.transaction
-            .as_ref()
-            .is_some_and(|transaction| !transaction.is_aborted)
     }
 
     /// Makes EXEC check the permissions of the queued commands again.
@@ -328,7 +327,11 @@ impl ClientSession {
             .iter()
             .flat_map(|transaction| &transaction.commands);
         commands
-            .filter_map(|(command, _)| ScriptCall::of(command.words())?.function.cloned())
+            .filter_map(|queued| {
+                ScriptCall::of(queued.prepared.as_ref()?.words())?
+                    .function
+                    .cloned()
+            })
             .collect()
     }
 
@@ -372,7 +375,7 @@ fn multi(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>
 
 /// EXEC
 fn exec(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    let Some(transaction) = session.transaction.take() else {
+    let Some(mut transaction) = session.transaction.take() else {
         return Err(Failure::Fixed("ERR EXEC without MULTI"));
     };
     let Watched {
@@ -392,11 +395,8 @@ fn exec(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) 
         return Err(ABORTED);
     }
     if transaction.needs_recheck {
-        for (command, sent) in &transaction.commands {
-            let args = sent.clone().unwrap_or_else(|| command.args());
-            if let Err(why) =
-                table::look_up(&args).and_then(|spec| session.check_permissions(spec, &args, ctx))
-            {
+        for queued in &transaction.commands {
+            if let Err(why) = session.check_permissions(queued.spec, &queued.args(), ctx) {
                 return session
                     .reply_error(&[b"EXECABORT Transaction discarded because of: ", &why[..]].concat());
             }
@@ -412,39 +412,58 @@ fn exec(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) 
             "EXECABORT the watched keys are in another database; nothing was run",
         ));
     }
-    if transaction.commands.is_empty() && watched.is_empty() {
-        session.reply(|writer| writer.array(0));
-        return Ok(());
+    // What runs on the node is not covered by ONCE (the exactly-once wrapper).
+    if !session.is_in_script_shard(ctx.node) && session.executing.once.is_none() {
+        transaction.leave_libraries_to_node(!watched.is_empty());
     }
-    if session.tracking.is_some() {
-        for (command, sent) in &transaction.commands {
-            let args = sent.clone().unwrap_or_else(|| command.args());
-            if let Ok(spec) = table::resolve(&args) {
-                session.track_keys(spec, &args);
-            }
-        }
-    }
-    let commands = Vec::from_iter(transaction.commands.into_iter().map(|(command, _)| command));
-    let entry_id = session.replies.next();
-    let selected = commands
-        .iter()
-        .rev()
-        .find_map(|command| cross_shard::selected_by(command.words()));
     session.executing.watched_in = watched_in;
-    let handled = session.run_with_libraries(ctx, commands, Some(watched));
+    let handled = session.run_transaction(transaction.commands, watched, ctx);
     session.executing.watched_in = None;
-    if let Some(shown) = selected
-        && let Some(Entry::Single { shape, .. }) = session.replies.get_mut(entry_id)
-    {
-        *shape = Shape::Selecting(session.routing.numbering.real(shown));
-        session.order.run_alone();
-    }
     handled
 }
 
-/// Whether an EXEC with this answer has run its commands.
-pub(crate) fn has_run(answer: &Answer) -> bool {
-    matches!(answer, Answer::Reply(reply) if matches!(reply.tokens().next(), Some(Token::Array(_))))
+impl ClientSession {
+    /// Sends the commands that are for the shards, and keeps the others until those have run.
+    fn run_transaction(
+        &mut self,
+        all: Vec<Queued>,
+        watched: Vec<(Bytes, u128)>,
+        ctx: &mut ClientContext<'_>,
+    ) -> Handled {
+        if all.iter().all(|queued| queued.prepared.is_none()) && watched.is_empty() {
+            self.remainder = Some(Box::new(Remainder::new(&all).without_request()));
+            return Ok(());
+        }
+        if self.tracking.is_some() {
+            all.iter()
+                .for_each(|queued| self.track_keys(queued.spec, &queued.args()));
+        }
+        let remainder = all
+            .iter()
+            .any(|queued| queued.prepared.is_none())
+            .then(|| Remainder::new(&all));
+        let counters = all.iter().map(|queued| queued.spec.counters()).collect();
+        let commands = Vec::from_iter(all.into_iter().filter_map(|queued| queued.prepared));
+        let selected = commands
+            .iter()
+            .rev()
+            .find_map(|command| cross_shard::selected_by(command.words()));
+        let entry_id = self.replies.next();
+        self.run_with_libraries(ctx, commands, Some(watched))?;
+        let Some(Entry::Single { shape, .. }) = self.replies.get_mut(entry_id) else {
+            return Ok(());
+        };
+        if selected.is_some() || remainder.is_some() {
+            let selected = selected.map(|shown| self.routing.numbering.real(shown));
+            *shape = Shape::Transaction(selected.unwrap_or(self.routing.database));
+            self.order.run_alone();
+        }
+        match remainder {
+            Some(remainder) => self.remainder = Some(Box::new(remainder)),
+            None => self.statistics.expect_transaction(entry_id, counters),
+        }
+        Ok(())
+    }
 }
 
 /// DISCARD
@@ -453,68 +472,5 @@ fn discard(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'
         return Err(Failure::Fixed("ERR DISCARD without MULTI"));
     }
     session.end_transaction();
-    session.reply_ok()
-}
-
-/// `WATCH key [key ...]`
-fn watch(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    if session.transaction.is_some() {
-        return Err(Failure::Fixed("ERR WATCH inside MULTI is not allowed"));
-    }
-    if !ctx.node.knows(Feature::DataTypes) {
-        return data::unknown(session, args, ctx);
-    }
-    let watched = &mut session.watched;
-    let failed = std::mem::replace(
-        &mut watched.asked,
-        args.iter().skip(1).map(Bytes::copy_from_slice).collect(),
-    );
-    watched.has_missed |= !failed.is_empty() && failed != watched.asked;
-    if let Err(text) = watched.size.add_watch(args, 1, ctx) {
-        return session.reply_error(&text);
-    }
-    if session.watched.database != session.routing.database && !session.watched.keys.is_empty() {
-        return Err(Failure::Fixed(OTHER_DATABASE));
-    }
-    session.watched.database = session.routing.database;
-    session.ask_marks(ctx, args, Shape::Watched)
-}
-
-/// `WATCHMARK key [key ...]`
-fn watch_mark(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    if !ctx.node.knows(Feature::Watches) {
-        ctx.node.refuse_if_loading()?;
-        return Err(Failure::Fixed(
-            "ERR WATCHMARK needs version 8 of the cluster; upgrade all nodes",
-        ));
-    }
-    // Stale reads could predate the marks, and the session cannot tell which of its later reads the marks are meant to
-    // guard.
-    if session.routing.read_from == ReadFrom::Stale {
-        return Err(Failure::Fixed(
-            "ERR WATCHMARK cannot guard stale reads; send QUORATE READS follower first",
-        ));
-    }
-    if let Err(text) = Size::default().add_watch(args, 1, ctx) {
-        return session.reply_error(&text);
-    }
-    session.ask_marks(ctx, args, Shape::Marks)
-}
-
-/// `IFUNCHANGED key mark [key mark ...]`. It comes after MULTI, so that the transaction is aborted if it is refused.
-fn if_unchanged(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    match session.take_marks(args, ctx) {
-        Ok(()) => session.reply(|writer| writer.ok()),
-        Err(text) => {
-            session.fail_transaction();
-            session.reply(|writer| writer.error(&text));
-        }
-    }
-    Ok(())
-}
-
-/// UNWATCH
-fn unwatch(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    session.watched = Watched::default();
     session.reply_ok()
 }

@@ -34,8 +34,6 @@ pub(crate) enum Success {
 #[derive(Debug, Default)]
 pub(crate) struct LoginState {
     pub(crate) login: Option<Login>,
-    /// A command waits until this node's copy of the users is confirmed to be current.
-    pub(crate) is_held: bool,
     /// The password hash that the driver has computed. The postponed login command is run again with it.
     pub(crate) hash: Option<SlowHash>,
     success: Success,
@@ -69,7 +67,13 @@ impl ClientSession {
                 }
             }
         }
-        std::mem::take(&mut self.login_state.is_held) || self.ended()
+        self.release() || self.ended()
+    }
+
+    /// Lets a command that is held back try again. The driver calls this when a [`Pause`](crate::Pause) has ended.
+    /// Returns whether there was such a command.
+    pub fn release(&mut self) -> bool {
+        std::mem::take(&mut self.order.is_held)
     }
 
     /// Resumes a login with its password hash. `None` means that the node refuses to hash because it has too many
@@ -155,30 +159,36 @@ impl ClientSession {
     #[inline]
     pub(crate) fn admit(&mut self, spec: &'static CommandSpec, args: &Args, ctx: &ClientContext<'_>) -> bool {
         let is_free = self.login_state.login.as_ref().is_some_and(Login::allows_all);
-        is_free && ctx.node.access.standing == Standing::Current || self.examine(spec, args, ctx)
+        is_free && ctx.node.access.standing == Standing::Current && ctx.node.pause.is_none()
+            || self.examine(spec, args, ctx)
     }
 
-    /// The full check of `admit`, for restricted users and for times when the users are unconfirmed.
+    /// The full check of `admit`, for restricted users, and while the users are unconfirmed or clients are paused.
     fn examine(&mut self, spec: &'static CommandSpec, args: &Args, ctx: &ClientContext<'_>) -> bool {
         let refused = match ctx.node.access.admission() {
-            Ok(Admission::Later) => {
-                self.order.postpone(args);
-                self.login_state.is_held = true;
-                return false;
-            }
+            Ok(Admission::Later) => return self.hold(args),
             Err(_) if spec.has_flag("write") => {
                 Err(format!("NOTAPPLIED {CUT_OFF}; the write was not applied").into())
             }
             Err(denied) if !spec.sets_context || !self.is_logged_in() => Err(denied.to_string().into()),
             _ => self.check_permissions(spec, args, ctx),
         };
-        let Err(text) = refused else { return true };
+        let Err(text) = refused else {
+            return !self.is_paused(spec, args, ctx.node) || self.hold(args);
+        };
         self.fail_transaction();
         if spec.name == "once" && once::is_of_exec(args) {
             self.end_transaction();
         }
         let text = self.malformed(args, text);
         self.reply(|writer| writer.error(&text));
+        false
+    }
+
+    /// Postpones a command until [`ClientSession::release`]. Returns false, since it may not run now.
+    fn hold(&mut self, args: &Args) -> bool {
+        self.order.postpone(args);
+        self.order.is_held = true;
         false
     }
 
@@ -218,7 +228,11 @@ impl ClientSession {
         };
         let user = Arc::clone(login.user());
         self.note_refusal(forbidden.reason(), &forbidden.object, user.name(), args, ctx);
-        Err(Denied::Forbidden(forbidden).to_string().into())
+        Err([
+            &b"NOPERM "[..],
+            &permissions::explain(user.name(), forbidden.denial, &forbidden.object),
+        ]
+        .concat())
     }
 
     /// Records a refused login or command in the ACL log.
@@ -230,7 +244,7 @@ impl ClientSession {
         args: &Args,
         ctx: &ClientContext<'_>,
     ) {
-        let context = if self.transaction.is_some() {
+        let context = if self.transaction.is_some() || self.executing.is_nested {
             "multi"
         } else {
             "toplevel"

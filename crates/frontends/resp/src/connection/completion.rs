@@ -9,7 +9,6 @@ use quorate_store::{ClientOutcome, RequestId};
 use super::reply::{Shape, long};
 use super::reply_queue::Entry;
 use super::{ClientContext, ClientSession};
-use crate::commands::transactions;
 use crate::failure;
 use crate::wire::{Protocol, Writer, encoded};
 
@@ -147,12 +146,13 @@ impl ClientSession {
         ctx: &ClientContext<'_>,
     ) {
         let text = match outcome {
-            ClientOutcome::Done(answer) => {
+            ClientOutcome::Done(mut answer) => {
                 match shape {
                     Shape::Watched => self.watched.answered(&answer),
-                    Shape::Selecting(database) if transactions::has_run(&answer) => {
-                        self.routing.database = database
+                    Shape::Transaction(database) if self.take_transaction(entry_id, database, &answer) => {
+                        return;
                     }
+                    Shape::FunctionStats => self.add_running_function(&mut answer),
                     _ => {}
                 }
                 let answer = shape.resolve_time(answer, ctx.wall_ms);

@@ -13,6 +13,7 @@ use quorate_store::{ClientRequest, FastPath, RequestId, RouteMode, ShardRoute};
 
 use super::numbering::Numbering;
 use super::pipeline::PipelineOrder;
+use crate::commands::client::pause::Pause;
 use crate::commands::cluster::leader_changes::Leaders;
 use crate::commands::cluster::sentinel::Sentinel;
 use crate::commands::diagnosis::Diagnosis;
@@ -75,6 +76,10 @@ pub struct NodeView {
     pub leaders: Leaders,
     /// Every store of the cluster, sorted by id.
     pub stores: Vec<StoreInfo>,
+    /// Whether the CLUSTER commands are answered outside cluster mode.
+    pub answers_cluster_probes: bool,
+    /// The CLIENT PAUSE that is in effect.
+    pub pause: Option<Pause>,
     /// Gauges for INFO.
     pub stats: NodeStats,
     /// Limits for clients.
@@ -133,6 +138,19 @@ pub struct StoreInfo {
     pub up: bool,
     /// Whether that connection leads through a third node, because the direct link is cut.
     pub is_relayed: bool,
+}
+
+impl StoreInfo {
+    /// Whether clients can be sent to the store. A starting node learns the peer addresses of the others before their
+    /// client addresses.
+    pub(crate) fn has_address(&self) -> bool {
+        self.client_port != 0
+    }
+
+    /// Whether the store is connected, and clients can be sent to it.
+    pub(crate) fn is_live(&self) -> bool {
+        self.up && self.has_address()
+    }
 }
 
 /// Gauges of the node.

@@ -37,6 +37,7 @@ impl ClientSession {
             if self.must_stop(ctx.requests.len() >= enough || commands >= COMMANDS_PER_CALL) {
                 if self.input.has_reached(Stage::HungUp) {
                     self.notice_hang_up(ctx);
+                    self.abandon_paused(ctx.node);
                 }
                 return;
             }
@@ -45,6 +46,10 @@ impl ClientSession {
                 self.diagnosis.totals.take_if(|_| !self.order.has_waiting());
                 self.login_state.hash.take_if(|_| !self.order.has_waiting());
                 self.executing.found_script.take_if(|_| !self.order.has_waiting());
+                continue;
+            }
+            if self.remainder.is_some() {
+                self.continue_transaction(ctx);
                 continue;
             }
             if self.ended() {
@@ -70,6 +75,12 @@ impl ClientSession {
                 }
             }
         }
+    }
+
+    /// Executes a command of a transaction on this node.
+    #[inline(never)]
+    pub(crate) fn execute_nested(&mut self, args: Args, ctx: &mut ClientContext<'_>) {
+        self.execute(args, ctx);
     }
 
     /// Attempts one command, does its bookkeeping, and passes the requests that it has made through the pipeline.

@@ -11,6 +11,9 @@ pub(crate) struct Order {
     /// The postponed command, which is executed again when all earlier ones have ended.
     waiting: Option<Args>,
     is_alone: bool,
+    /// Nothing runs until the driver (the server's event loop) reports a change: the node's copy of the users is
+    /// confirmed to be current, or a CLIENT PAUSE has ended.
+    pub(crate) is_held: bool,
     /// The entry id of the group that still has requests to send.
     sending: Option<u32>,
     /// The entry id that follows that of the last PUBLISH.

@@ -39,8 +39,8 @@ pub enum PendingAction {
     Log { id: RequestId, most: usize },
     /// Clear the ACL log.
     ResetLog,
-    /// Put a query to the sessions of this node or of all nodes, through [`ClientSession::answer`]. Reply with
-    /// [`reply_about_clients`](crate::reply_about_clients), or with the result of the survey.
+    /// Put a query to the sessions of this node or of all nodes, through [`ClientSession::answer`]. Call
+    /// [`ClientSession::complete_clients`], or reply with the result of the survey.
     Clients {
         id: RequestId,
         query: ClientsQuery,

@@ -21,7 +21,9 @@ use super::routing::Routing;
 use super::{PendingAction, audit, auth, pipeline, statistics};
 use crate::commands::data::validated_read;
 use crate::commands::scripts::function_code;
-use crate::commands::transactions::{Transaction, Watched};
+use crate::commands::transactions::Transaction;
+use crate::commands::transactions::remainder::Remainder;
+use crate::commands::transactions::watch::Watched;
 use crate::commands::{blocking, diagnosis, pubsub, tracking};
 use crate::failure::{Handled, Text};
 use crate::latency::Answered;
@@ -50,6 +52,8 @@ pub struct ClientSession {
     pub(crate) executing: Executing,
     /// Set between MULTI and EXEC.
     pub(crate) transaction: Option<Transaction>,
+    /// Set from an EXEC with commands for the node until its reply is complete.
+    pub(crate) remainder: Option<Box<Remainder>>,
     pub(crate) watched: Watched,
     pub(crate) function_codes: Option<Box<function_code::FunctionCodes>>,
     pub(crate) blocking: Option<Box<blocking::Blocking>>,
@@ -73,6 +77,8 @@ pub(crate) struct Executing {
     pub(crate) once: Option<Session>,
     /// The database of the keys that an EXEC watches, if it is not the selected one.
     pub(crate) watched_in: Option<u8>,
+    /// Whether the command is part of a transaction or a script, and so must not block.
+    pub(crate) is_nested: bool,
     /// The result of fetching the command's script or functions from another shard: the script's text if it exists, or
     /// the error to reply with.
     pub(crate) found_script: Option<Result<Option<Bytes>, Text>>,
@@ -97,6 +103,7 @@ impl ClientSession {
             output: Output::default(),
             executing: Executing::default(),
             transaction: None,
+            remainder: None,
             watched: Watched::default(),
             function_codes: None,
             blocking: None,
@@ -188,7 +195,10 @@ impl ClientSession {
     /// Whether every command that has arrived, even in part, has its reply in the output.
     #[must_use]
     pub fn has_answered(&self) -> bool {
-        self.replies.is_empty() && !self.order.has_waiting() && !self.has_unrun_input()
+        self.replies.is_empty()
+            && !self.order.has_waiting()
+            && self.remainder.is_none()
+            && !self.has_unrun_input()
     }
 
     /// The commands whose replies have become ready, for the node's latency metrics.

@@ -14,6 +14,7 @@ use super::reply_queue::Entry;
 use super::{ClientContext, ClientSession};
 use crate::command_stats::{CommandCounters, Counter, count_error};
 use crate::commands::table;
+use crate::commands::transactions::Transaction;
 use crate::latency::{Begun, Call, Class};
 use crate::wire::Args;
 
@@ -29,8 +30,6 @@ pub(crate) struct Statistics {
     timed: Option<(Class, CommandCounters)>,
     /// Commands executed since the last [`ClientSession::take_commands`].
     commands: u64,
-    /// The counters of the commands queued since MULTI.
-    queued: Vec<CommandCounters>,
     /// The counters of the commands of each transaction in flight, by its entry in the reply queue.
     sent: BTreeMap<u32, Vec<CommandCounters>>,
 }
@@ -79,9 +78,9 @@ impl Statistics {
         self.timed = None;
     }
 
-    /// How many commands were queued since MULTI.
-    pub(crate) fn queued(&self) -> usize {
-        self.queued.len()
+    /// Keeps the counters of a transaction's commands until its reply arrives.
+    pub(crate) fn expect_transaction(&mut self, entry_id: u32, commands: Vec<CommandCounters>) {
+        self.sent.insert(entry_id, commands);
     }
 }
 
@@ -147,7 +146,6 @@ impl ClientSession {
             }
             None => self.count_not_run(args, reply_start, ctx),
         }
-        self.follow_transaction(reply_start);
     }
 
     /// Counts a command that has not run: it was refused or queued, or is tried again later.
@@ -159,33 +157,22 @@ impl ClientSession {
         let Ok(spec) = table::look_up(args) else { return };
         if is_refused {
             spec.counters().add(Counter::Rejected, 1);
-        } else if !self.order.has_waiting() && self.keeps_commands() {
-            self.statistics.queued.push(spec.counters());
+        } else if !self.order.has_waiting()
+            && self
+                .transaction
+                .as_ref()
+                .is_some_and(Transaction::has_queued_for_shard)
+        {
             self.observe(args, ctx);
         }
     }
 
     /// Counts a command that was dispatched.
     #[inline]
-    fn count_call(&mut self, counters: CommandCounters, reply_start: ReplyStart) {
+    pub(crate) fn count_call(&mut self, counters: CommandCounters, reply_start: ReplyStart) {
         self.statistics.commands += 1;
         let is_answered = !self.replies.count(reply_start.entry_id, counters);
         counters.ran(is_answered && self.count_error_at(reply_start.output));
-    }
-
-    /// Keeps the counters of a transaction that has just been sent, and drops those of one that was discarded or
-    /// aborted.
-    #[inline]
-    fn follow_transaction(&mut self, reply_start: ReplyStart) {
-        if !self.statistics.queued.is_empty() && self.transaction.is_none() {
-            let queued = std::mem::take(&mut self.statistics.queued);
-            if matches!(
-                self.replies.get_mut(reply_start.entry_id),
-                Some(Entry::Single { .. })
-            ) {
-                self.statistics.sent.insert(reply_start.entry_id, queued);
-            }
-        }
     }
 
     /// Counts the commands of a transaction, if this is the outcome of one. For a long reply `Failures` does that.

@@ -254,3 +254,22 @@ fn cluster_info_distinguishes_an_election_from_a_lost_majority() {
     assert!(id.len() == 40 && id.bytes().all(|byte| byte.is_ascii_hexdigit()));
     assert_eq!(node.ask(&mut store, "CLUSTER MYID"), format!("$40\r\n{id}\r\n"));
 }
+
+#[test]
+fn a_node_can_be_set_to_deny_that_it_is_a_cluster() {
+    let (mut node, mut store) = super::harness();
+    let links = node.ask(&mut store, "CLUSTER LINKS");
+    assert!(
+        links.starts_with("*4\r\n") && links.contains(&node.view.cluster_node_id(node.view.stores[2].id))
+    );
+    node.view.answers_cluster_probes = false;
+    for probe in ["SLOTS", "SHARDS", "NODES", "INFO", "LINKS"] {
+        let reply = node.ask(&mut store, &format!("CLUSTER {probe}"));
+        assert_eq!(reply, "-ERR This instance has cluster support disabled\r\n");
+    }
+    // Quorate's own client and tools still get the map.
+    assert!(
+        node.ask(&mut store, "QUORATE MODE proxy\r\nCLUSTER SLOTS")
+            .starts_with("+OK\r\n*5")
+    );
+}

@@ -4,7 +4,9 @@ mod add_replicas;
 mod cluster;
 mod databases;
 mod information;
+mod node_commands;
 mod outcomes;
+mod pauses;
 mod transactions;
 mod walks;
 
@@ -239,7 +241,7 @@ fn replies_that_wait_are_sent_in_their_turn() {
     node.complete(&requests[0], ClientOutcome::Done(answers[0].clone()));
     assert_eq!(
         node.output(),
-        "+OK\r\n+PONG\r\n$1\r\n1\r\n-ERR unknown command 'NOPE', with args beginning with: \r\n"
+        "+OK\r\n+PONG\r\n$1\r\n1\r\n-ERR unknown command 'NOPE'\r\n"
     );
 }
 

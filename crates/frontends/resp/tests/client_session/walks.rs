@@ -45,7 +45,7 @@ fn walks_cover_every_shard_and_every_key_once() {
         keys.dedup();
         assert_eq!(keys.len(), 500, "{options}");
     }
-    assert_eq!(scan_all(&mut node, &mut store, "COUNT 1000").1, SHARDS.len());
+    assert_eq!(scan_all(&mut node, &mut store, "COUNT 1000").1, 1);
     assert_eq!(scan_all(&mut node, &mut store, "MATCH key:49?").0.len(), 10);
     assert_eq!(scan_all(&mut node, &mut store, "TYPE list"), (vec![], 1));
     assert_eq!(
@@ -283,4 +283,17 @@ fn a_listing_whose_view_is_lost_begins_anew() {
         node.settle(&mut store);
         assert!(node.output().starts_with(reply));
     }
+}
+
+#[test]
+fn a_scan_of_fewer_keys_than_its_count_takes_one_call() {
+    let (mut node, mut store) = super::harness();
+    node.ask(&mut store, "MSET a 1 b 2 c 3");
+    let all = "*2\r\n$1\r\n0\r\n*3\r\n$1\r\nb\r\n$1\r\nc\r\n$1\r\na\r\n";
+    assert_eq!(node.ask(&mut store, "SCAN 0 COUNT 1000"), all);
+    assert_eq!(node.ask(&mut store, "SCAN 0"), all);
+    assert!(
+        node.ask(&mut store, "SCAN 0 COUNT 2")
+            .ends_with("*2\r\n$1\r\nb\r\n$1\r\nc\r\n")
+    );
 }

@@ -177,6 +177,8 @@ pub fn view(starts: &[u16]) -> NodeView {
         stores: (1..=3).map(store).collect(),
         regions: Vec::new(),
         leaders: Default::default(),
+        answers_cluster_probes: true,
+        pause: None,
         stats: NodeStats::default(),
         config: ClientLimits::default(),
         key_events: Default::default(),
@@ -287,10 +289,7 @@ impl Harness {
             }
             PendingAction::Clients { id, query, .. } => self.with(|session, context| {
                 let line = session.answer(&query, context);
-                session.complete_pending_action(id, |writer| {
-                    quorate_resp::reply_about_clients(&query, &line.unwrap_or_default(), writer)
-                });
-                session.process(context);
+                session.complete_clients(id, &query, &line.unwrap_or_default(), context);
             }),
             PendingAction::Totals { id } => {
                 self.with(|session, context| session.complete_totals(id, Default::default(), context))

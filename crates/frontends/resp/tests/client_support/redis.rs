@@ -36,6 +36,24 @@ impl Peer {
     }
 }
 
+/// Rewrites each reply to HELLO among these as that of the version which Quorate announces, without built-in modules.
+fn as_announced(replies: Vec<u8>) -> Vec<u8> {
+    let find = |bytes: &[u8], wanted: &[u8]| {
+        let at = bytes.windows(wanted.len()).position(|part| part == wanted)?;
+        Some(at + wanted.len())
+    };
+    let (mut rest, mut rewritten) = (&replies[..], Vec::new());
+    while let Some(at) = find(rest, b"$5\r\nredis\r\n$7\r\nversion\r\n") {
+        for (at, value) in [(Some(at), &b"$5\r\n7.4.0\r\n"[..]), (None, b"*0\r\n")] {
+            let at = at.or_else(|| find(rest, b"$7\r\nmodules\r\n")).unwrap();
+            rewritten.extend([&rest[..at], value].concat());
+            rest = &rest[at..];
+            Reply::read(&mut rest);
+        }
+    }
+    [&rewritten, rest].concat()
+}
+
 fn wall_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64
 }
@@ -78,24 +96,17 @@ impl Pair {
         self.ours.wall_ms = wall_ms();
         self.ours.send(request);
         self.ours.settle(&mut self.store);
-        let reply = self.ours.session.output().split().to_vec();
-        // HELLO names a later version than the Redis here has.
-        match std::str::from_utf8(&reply) {
-            Ok(text) => text
-                .replace("version\r\n$5\r\n7.4.0", "version\r\n$6\r\n7.0.15")
-                .into(),
-            Err(_) => reply,
-        }
+        self.ours.session.output().split().to_vec()
     }
 
     pub fn ask_redis(&mut self, request: &[u8]) -> Vec<u8> {
-        self.peer.ask(request)
+        as_announced(self.peer.ask(request))
     }
 
     /// Sends one command without the ECHO that `ask_redis` adds, for a user who may not run ECHO.
     pub fn ask_redis_alone(&mut self, request: &[u8]) -> Vec<u8> {
         self.peer.0.write_all(request).unwrap();
-        Reply::read(&mut BufReader::new(&self.peer.0)).into_bytes()
+        as_announced(Reply::read(&mut BufReader::new(&self.peer.0)).into_bytes())
     }
 
     /// The first word of `shown` chooses the rule by which the replies are compared.

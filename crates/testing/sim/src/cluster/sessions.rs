@@ -278,6 +278,8 @@ fn view_of(identity: Identity, machines: u64, secret: u64) -> NodeView {
         routes: Vec::new(),
         regions: Vec::new(),
         leaders: Default::default(),
+        answers_cluster_probes: true,
+        pause: None,
         stores: (1..=machines).map(store_info).collect(),
         stats: Default::default(),
         config: ClientLimits::default(),

@@ -41,14 +41,14 @@ commands! {
 
     /// Wait for the synchronous replication of all the write commands sent in the context of the current connection
     "wait" "numreplicas:int timeout:int" => wait {
-        arity: 3, flags: "noscript", group: "generic", tips: "request_policy:all_shards response_policy:agg_min",
+        arity: 3, group: "generic", tips: "request_policy:all_shards response_policy:agg_min",
         alone: true,
         since: "3.0.0", complexity: "O(1)",
     }
 
     /// Wait until the writes of the current connection are on the disks of the master and of replicas
     "waitaof" "numlocal:int numreplicas:int timeout:int" => wait_for_disks {
-        arity: 4, flags: "noscript", group: "generic", tips: "request_policy:all_shards response_policy:agg_min",
+        arity: 4, group: "generic", tips: "request_policy:all_shards response_policy:agg_min",
         alone: true,
         since: "7.2.0", complexity: "O(1)",
     }
@@ -230,7 +230,7 @@ impl ClientSession {
         };
         let checked = match ctx.node.access.standing {
             Standing::InDoubt => {
-                (blocking.held, self.login_state.is_held) = (Some(step), true);
+                (blocking.held, self.order.is_held) = (Some(step), true);
                 return;
             }
             Standing::CutOff => Err(failure::unavailable(CUT_OFF)),
@@ -468,7 +468,8 @@ fn wait_for_disks(session: &mut ClientSession, args: &Args, ctx: &mut ClientCont
     wait_for_replicas(session, args, answer, ctx)
 }
 
-/// An acknowledged write is already on a majority, so the leaders are asked only if the client wants more replicas.
+/// An acknowledged write is already on a majority, so the leaders are asked only if the client wants more replicas, and
+/// may wait for them.
 fn wait_for_replicas(
     session: &mut ClientSession,
     args: &Args,
@@ -491,7 +492,8 @@ fn wait_for_replicas(
         Some(own) => vec![own.shard],
         None => routes.map(|route| route.shard).collect(),
     };
-    if wanted as usize <= known || shards.is_empty() || !ctx.node.has_queues() {
+    if wanted as usize <= known || session.executing.is_nested || shards.is_empty() || !ctx.node.has_queues()
+    {
         session.reply(|writer| Shape::Plain.write(&answer(known as i64), writer));
     } else {
         let replicas = Replicas {

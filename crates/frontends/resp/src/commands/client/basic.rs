@@ -130,8 +130,8 @@ fn hello(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) 
     }
     if !session.is_logged_in() {
         return Err(Failure::Fixed(
-            "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> <pass> \
-             option can be used to authenticate the client and select the RESP protocol version at the same time",
+            "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH \
+             <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time",
         ));
     }
     session.protocol = protocol;

@@ -1,4 +1,5 @@
-//! CLIENT and most of its subcommands. `kill` has CLIENT KILL, and `basic` has PING, HELLO, AUTH, SELECT and the like.
+//! CLIENT and most of its subcommands. `kill` has CLIENT KILL, `pause` has CLIENT PAUSE, and `basic` has PING, HELLO,
+//! AUTH, SELECT and the like.
 //!
 //! Outside cluster mode the cluster appears as one server, so CLIENT LIST, KILL and UNBLOCK reach the connections of
 //! all nodes. The driver (the server's event loop) puts the query to every session (a connection's state) through
@@ -6,14 +7,16 @@
 
 pub(crate) mod basic;
 pub(crate) mod kill;
+pub(crate) mod pause;
 
 use std::fmt::{Display, Write as _};
 
 use bytes::Bytes;
 use quorate_proto::{ClientsQuery, TopicKind};
-use quorate_store::RouteMode;
+use quorate_store::{RequestId, RouteMode};
 
-use super::{Handler, commands};
+use super::transactions::Transaction;
+use super::{Handler, TO_ALL_NODES, commands};
 use crate::connection::identity::Label;
 use crate::connection::reply::muting;
 use crate::connection::{ClientContext, ClientSession};
@@ -51,7 +54,7 @@ commands! {
 
     /// Get the list of client connections
     "client|list" "[TYPE normal_master_replica_pubsub(NORMAL | MASTER | REPLICA | PUBSUB)@5.0.0] \
-                   [ID id(client-id:int...)@6.2.0]" => list {
+                   [ID client-id:int@6.2.0...]" => list {
         arity: -2, flags: "admin noscript loading stale", tips: "nondeterministic_output",
         since: "2.4.0", complexity: "O(1)",
     }
@@ -73,12 +76,14 @@ commands! {
 
     /// Set client or connection specific info
     "client|setinfo" "attr(LIB-NAME libname | LIB-VER libver)" => setinfo {
-        arity: 4, flags: "noscript loading stale", since: "7.2.0", complexity: "O(1)",
+        arity: 4, flags: "noscript loading stale", tips: TO_ALL_NODES,
+        since: "7.2.0", complexity: "O(1)",
     }
 
     /// Set the current connection name
     "client|setname" "connection-name" => setname {
-        arity: 3, flags: "noscript loading stale", since: "2.6.9", complexity: "O(1)",
+        arity: 3, flags: "noscript loading stale", tips: TO_ALL_NODES,
+        since: "2.6.9", complexity: "O(1)",
     }
 }
 
@@ -96,22 +101,46 @@ impl ClientSession {
                 *client == self.identity.number && self.unblock(*with_error, ctx)
             }
             ClientsQuery::Kill { filter, .. } => return self.end_if(filter, ctx).then(|| "\n".into()),
-            ClientsQuery::Monitor | ClientsQuery::Survey(_) => false,
+            ClientsQuery::Monitor
+            | ClientsQuery::Survey(_)
+            | ClientsQuery::Pause { .. }
+            | ClientsQuery::Unpause
+            | ClientsQuery::RunningFunction => false,
         };
         is_found.then(|| describe(self, None, ctx))
     }
+
+    /// Finishes the command of a [`PendingAction::Clients`](crate::PendingAction::Clients), given the lines that the
+    /// nodes have answered with.
+    pub fn complete_clients(
+        &mut self,
+        id: RequestId,
+        query: &ClientsQuery,
+        lines: &str,
+        ctx: &mut ClientContext<'_>,
+    ) {
+        if *query == ClientsQuery::RunningFunction {
+            self.take_running_functions(lines);
+        }
+        self.complete_pending_action(id, |writer| reply_about_clients(query, lines, writer));
+        self.process(ctx);
+    }
 }
 
-/// Writes the reply to the command of a [`PendingAction::Clients`](crate::PendingAction::Clients), given the lines
-/// of the matching clients.
-pub fn reply_about_clients(query: &ClientsQuery, lines: &str, writer: &mut Writer<'_>) {
+fn reply_about_clients(query: &ClientsQuery, lines: &str, writer: &mut Writer<'_>) {
     match query {
         ClientsQuery::List { .. } => writer.verbatim(lines),
         ClientsQuery::Unblock { .. } | ClientsQuery::Kill { counts: true, .. } => {
             writer.int(lines.lines().count() as i64)
         }
         ClientsQuery::Kill { .. } if lines.is_empty() => writer.error(b"ERR No such client"),
-        ClientsQuery::Kill { .. } | ClientsQuery::Monitor | ClientsQuery::Survey(_) => writer.ok(),
+        ClientsQuery::Kill { .. }
+        | ClientsQuery::Monitor
+        | ClientsQuery::Survey(_)
+        | ClientsQuery::Pause { .. }
+        | ClientsQuery::Unpause => writer.ok(),
+        // FUNCTION STATS is executed again, and replies then.
+        ClientsQuery::RunningFunction => {}
     }
 }
 
@@ -195,8 +224,8 @@ fn list(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) 
     Ok(())
 }
 
-/// Describes the connection for CLIENT LIST and INFO: the fields of Redis 7.0 in their order, then the supported ones
-/// of 7.2. `args` is the command that the connection is executing.
+/// Describes the connection for CLIENT LIST and INFO: the fields of Redis 7.4, in their order.
+/// `args` is the command that the connection is executing.
 pub(crate) fn describe(session: &ClientSession, args: Option<&Args>, ctx: &ClientContext<'_>) -> String {
     let age_s = ctx.wall_ms.saturating_sub(session.identity.created_ms) / 1000;
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
@@ -205,7 +234,7 @@ pub(crate) fn describe(session: &ClientSession, args: Option<&Args>, ctx: &Clien
         .statistics
         .last()
         .unwrap_or(("NULL", session.identity.created_ms));
-    let queued = session.transaction.as_ref().map(|_| session.statistics.queued());
+    let queued = session.transaction.as_ref().map(Transaction::len);
     let flags = [
         ('O', session.is_monitor()),
         ('P', !session.subscriptions.is_empty()),
@@ -220,7 +249,7 @@ pub(crate) fn describe(session: &ClientSession, args: Option<&Args>, ctx: &Clien
         .filter_map(|(flag, is_set)| is_set.then_some(flag))
         .collect();
     let (input, output) = (session.input().capacity(), session.output.capacity());
-    let fields: [(&str, &dyn Display); 30] = [
+    let fields: [(&str, &dyn Display); 31] = [
         ("id", &session.identity.number),
         ("addr", &session.peer()),
         ("laddr", &local_address(ctx)),
@@ -235,6 +264,7 @@ pub(crate) fn describe(session: &ClientSession, args: Option<&Args>, ctx: &Clien
         ("psub", &session.subscriptions.count(TopicKind::Pattern)),
         ("ssub", &session.subscriptions.count(TopicKind::Sharded)),
         ("multi", &queued.map_or(-1, |count| count as i64)),
+        ("watch", &session.watched.len()),
         ("qbuf", &session.input().len()),
         ("qbuf-free", &(input - session.input().len())),
         ("argv-mem", &argument_bytes),
@@ -308,6 +338,10 @@ fn help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>)
             ("NO-EVICT (ON|OFF)", "Accepted; there is no eviction."),
             ("NO-TOUCH (ON|OFF)", "Accepted; there is no eviction."),
             (
+                "PAUSE <timeout> [WRITE|ALL]",
+                "Hold back all commands, or the writes, for <timeout> milliseconds.",
+            ),
+            (
                 "REPLY (ON|OFF|SKIP)",
                 "Control the replies to the current connection.",
             ),
@@ -328,6 +362,7 @@ fn help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>)
                 "UNBLOCK <clientid> [TIMEOUT|ERROR]",
                 "End the wait of a blocked client.",
             ),
+            ("UNPAUSE", "End a pause."),
         ],
     );
     Ok(())

@@ -46,40 +46,46 @@ commands! {
 
     /// Provides info about Redis Cluster node state
     "cluster|info" => info {
-        arity: 2, flags: "stale", tips: "nondeterministic_output",
+        arity: 2, flags: "loading stale", tips: "nondeterministic_output",
         since: "3.0.0", complexity: "O(S), S being the number of shards",
     }
 
     /// Returns the hash slot of the specified key
     "cluster|keyslot" "key:string" => keyslot {
-        arity: 3, flags: "stale", since: "3.0.0", complexity: "O(1)",
+        arity: 3, flags: "loading stale", since: "3.0.0", complexity: "O(1)",
+    }
+
+    /// List this node's connections to other nodes
+    "cluster|links" => links {
+        arity: 2, flags: "loading stale", tips: "nondeterministic_output",
+        since: "7.0.0", complexity: "O(N), N being the number of nodes",
     }
 
     /// Return the node id
     "cluster|myid" => myid {
-        arity: 2, flags: "stale", since: "3.0.0", complexity: "O(1)",
+        arity: 2, flags: "loading stale", since: "3.0.0", complexity: "O(1)",
     }
 
     /// Return the id of the node's shard. To cluster clients each node is a master, and so a shard of its own
     "cluster|myshardid" => myid {
-        arity: 2, flags: "stale", tips: "nondeterministic_output", since: "7.2.0", complexity: "O(1)",
+        arity: 2, flags: "loading stale", tips: "nondeterministic_output", since: "7.2.0", complexity: "O(1)",
     }
 
     /// Get Cluster config for the node
     "cluster|nodes" => nodes {
-        arity: 2, flags: "stale", tips: "nondeterministic_output",
+        arity: 2, flags: "loading stale", tips: "nondeterministic_output",
         since: "3.0.0", complexity: "O(S), S being the number of shards",
     }
 
     /// Get array of cluster slots to node mappings
     "cluster|shards" => shards {
-        arity: 2, flags: "stale", tips: "nondeterministic_output",
+        arity: 2, flags: "loading stale", tips: "nondeterministic_output",
         since: "7.0.0", complexity: "O(S), S being the number of shards",
     }
 
     /// Get array of Cluster slot to node mappings
     "cluster|slots" => slots {
-        arity: 2, flags: "stale", tips: "nondeterministic_output",
+        arity: 2, flags: "loading stale", tips: "nondeterministic_output",
         since: "3.0.0", complexity: "O(S), S being the number of shards",
     }
 
@@ -116,7 +122,7 @@ fn accept(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_
 /// CLUSTER SLOTS
 fn slots(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let node = ctx.node;
-    let map = SlotMap::new(node, MapKind::of(session)?);
+    let map = SlotMap::new(node, MapKind::of(session, ctx.node)?);
     session.routing.knows_leaders_ms = ctx.wall_ms;
     session.reply(|writer| {
         writer.array(map.ranges.len());
@@ -140,7 +146,7 @@ fn slots(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>)
 /// CLUSTER SHARDS: one element for each owning node, as in Redis, not one for each Raft group.
 fn shards(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let node = ctx.node;
-    let map = SlotMap::new(node, MapKind::of(session)?);
+    let map = SlotMap::new(node, MapKind::of(session, ctx.node)?);
     session.routing.knows_leaders_ms = ctx.wall_ms;
     session.reply(|writer| {
         let masters = map.masters();
@@ -193,7 +199,7 @@ fn write_shard_node(node: &NodeView, store: &StoreInfo, role: &str, writer: &mut
 /// CLUSTER NODES
 fn nodes(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let node = ctx.node;
-    let map = SlotMap::new(node, MapKind::of(session)?);
+    let map = SlotMap::new(node, MapKind::of(session, ctx.node)?);
     session.routing.knows_leaders_ms = ctx.wall_ms;
     let mut text = String::new();
     for store in map.nodes() {
@@ -234,7 +240,7 @@ fn nodes(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>)
 ///
 /// Slots whose shard is electing a leader will soon be served again, so they count as `pfail`, not as failed.
 fn info(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    let map = SlotMap::new(ctx.node, MapKind::of(session)?);
+    let map = SlotMap::new(ctx.node, MapKind::of(session, ctx.node)?);
     let [served, waiting, failed] = health(ctx.node);
     let text = format!(
         "cluster_state:{}\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{served}\r\n\
@@ -245,6 +251,29 @@ fn info(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) 
         map.masters().len(),
     );
     session.reply(|writer| writer.verbatim(&text));
+    Ok(())
+}
+
+/// CLUSTER LINKS. Redis has a connection for each direction, so a connected peer is listed twice.
+fn links(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    let node = ctx.node;
+    MapKind::of(session, node)?;
+    let peers = || {
+        node.stores
+            .iter()
+            .filter(|store| store.up && store.id != node.store)
+    };
+    session.reply(|writer| {
+        writer.array(2 * peers().count());
+        for peer in peers() {
+            for direction in ["to", "from"] {
+                writer.map(2);
+                for word in ["direction", direction, "node", &node.cluster_node_id(peer.id)] {
+                    writer.bulk(word.as_bytes());
+                }
+            }
+        }
+    });
     Ok(())
 }
 
@@ -287,6 +316,7 @@ fn help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>)
             ("COUNTKEYSINSLOT <slot>", "Return the number of keys in <slot>."),
             ("INFO", "Return information about the cluster."),
             ("KEYSLOT <key>", "Return the hash slot for <key>."),
+            ("LINKS", "Return the nodes to which this one is connected."),
             ("MYID", "Return the node id."),
             ("MYSHARDID", "The same."),
             (

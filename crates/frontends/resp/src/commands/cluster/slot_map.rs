@@ -33,9 +33,10 @@ impl MapKind {
     ///
     /// # Errors
     ///
-    /// For StackExchange.Redis in proxy mode, the error of a Redis without cluster mode. It asks every server for
-    /// CLUSTER NODES, and if one answers, it refuses commands on keys of several slots.
-    pub(super) fn of(session: &ClientSession) -> Result<Self, Failure> {
+    /// In proxy mode, the error of a Redis without cluster mode if the node is set to give it. StackExchange.Redis
+    /// always gets it: it asks every server for CLUSTER NODES, and if one answers, it refuses commands on keys of
+    /// several slots.
+    pub(super) fn of(session: &ClientSession, node: &NodeView) -> Result<Self, Failure> {
         let names = (
             session.identity.label(Label::Library),
             session.identity.label(Label::Name),
@@ -45,7 +46,7 @@ impl MapKind {
         match session.routing.mode {
             RouteMode::Redirect => Ok(Self::AllOwned),
             RouteMode::Proxy if session.routing.has_chosen_mode => Ok(Self::KnownLeaders),
-            RouteMode::Proxy if is_stack_exchange => {
+            RouteMode::Proxy if is_stack_exchange || !node.answers_cluster_probes => {
                 Err(Failure::Fixed("ERR This instance has cluster support disabled"))
             }
             RouteMode::Proxy => Ok(Self::OneOwner),
@@ -90,7 +91,7 @@ impl<'a> SlotMap<'a> {
         for range in &mut ranges {
             range
                 .replicas
-                .retain(|store| is_live(store) && masters.binary_search(&store.id).is_err());
+                .retain(|store| store.is_live() && masters.binary_search(&store.id).is_err());
         }
         Self { node, ranges }
     }
@@ -109,7 +110,7 @@ impl<'a> SlotMap<'a> {
 
     /// The nodes to which clients can connect.
     pub(super) fn nodes(&self) -> impl Iterator<Item = &'a StoreInfo> {
-        self.node.stores.iter().filter(|store| has_address(store))
+        self.node.stores.iter().filter(|store| store.has_address())
     }
 
     pub(super) fn role(&self, store: StoreId) -> Role {
@@ -150,19 +151,9 @@ pub(super) fn health(node: &NodeView) -> [u32; 3] {
     slots
 }
 
-/// Whether clients can connect to the store. A starting node learns the peer addresses of the others before their
-/// client addresses.
-fn has_address(store: &StoreInfo) -> bool {
-    store.client_port != 0
-}
-
-fn is_live(store: &StoreInfo) -> bool {
-    store.up && has_address(store)
-}
-
 /// The leader, unless this node has no connection to it.
 fn leader<'a>(node: &'a NodeView, route: &ShardRoute) -> Option<&'a StoreInfo> {
-    node.store_info(route.leader?).filter(|store| is_live(store))
+    node.store_info(route.leader?).filter(|store| store.is_live())
 }
 
 fn replicas<'a>(node: &'a NodeView, route: &'a ShardRoute) -> impl Iterator<Item = &'a StoreInfo> {
@@ -174,7 +165,7 @@ fn replicas<'a>(node: &'a NodeView, route: &'a ShardRoute) -> impl Iterator<Item
 fn one_owner(node: &NodeView) -> Vec<SlotRange<'_>> {
     let holders = || node.routes.iter().flat_map(|route| replicas(node, route));
     let least = |stores: &mut dyn Iterator<Item = &'_ StoreInfo>| {
-        stores.filter(|store| is_live(store)).map(|store| store.id).min()
+        stores.filter(|store| store.is_live()).map(|store| store.id).min()
     };
     let owner = least(&mut node.routes.iter().filter_map(|route| leader(node, route)))
         .or_else(|| least(&mut holders()))
@@ -224,7 +215,7 @@ fn gap(start: u16, end: u16, owner: &StoreInfo) -> SlotRange<'_> {
 
 /// A live store that has a replica of the shard. The choice varies between shards, and is the same on every node.
 fn substitute<'a>(node: &'a NodeView, route: &'a ShardRoute) -> Option<&'a StoreInfo> {
-    let live: Vec<_> = replicas(node, route).filter(|store| is_live(store)).collect();
+    let live: Vec<_> = replicas(node, route).filter(|store| store.is_live()).collect();
     let index = route.shard.0 as usize;
     live.get(index % live.len().max(1)).copied()
 }

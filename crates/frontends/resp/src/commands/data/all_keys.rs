@@ -46,13 +46,15 @@ commands! {
 
     /// Return a random key from the keyspace
     "randomkey" => random_key {
-        arity: 1, flags: "readonly", tips: "request_policy:all_shards nondeterministic_output", alone: true,
+        arity: 1, flags: "readonly", alone: true,
+        tips: "request_policy:all_shards response_policy:special nondeterministic_output",
         since: "1.0.0", complexity: "O(1)",
     }
 
     /// Incrementally iterate the keys space
     "scan" "cursor:int [MATCH pattern] [COUNT count:int] [TYPE type@6.0.0]" => scan {
-        arity: -2, flags: "readonly", tips: "nondeterministic_output request_policy:special", alone: true,
+        arity: -2, flags: "readonly", alone: true,
+        tips: "nondeterministic_output request_policy:special response_policy:special",
         since: "2.8.0",
         complexity: "O(COUNT) for every call, O(N) for all of them, N being the number of keys in the database",
     }

@@ -51,7 +51,7 @@ pub(crate) struct KeyScan {
     /// Where the next page begins.
     pub(crate) from: ScanPosition,
     pub(crate) end_slot: u16,
-    /// The most keys that one request looks at.
+    /// The most keys that the next request looks at.
     pub(crate) limit: u32,
     pub(crate) pattern: Option<Bytes>,
     /// Only keys of this type.
@@ -257,7 +257,10 @@ impl KeyScan {
                 }
                 self.from = next;
                 match &mut self.goal {
-                    Goal::Page(page) => *page = keys,
+                    Goal::Page(page) => {
+                        self.limit = self.limit.saturating_sub(keys.len() as u32);
+                        page.extend(keys);
+                    }
                     Goal::Keys(total, pages) => {
                         *total += keys.len();
                         // Bulk strings are the same in RESP2 and RESP3.
@@ -284,10 +287,11 @@ impl KeyScan {
         if matches!(self.goal, Goal::Any(Some(_))) {
             return Next::Done;
         }
-        // Skips a shard without keys, so that a nearly empty key space does not give an empty page for each shard.
-        let passed = self.from == page_end;
+        // A page that is not full at the end of a shard continues in the next. So, as in Redis, a database with fewer
+        // keys than COUNT is scanned in one call.
+        let continues = self.from == page_end && self.limit > 0;
         if let Goal::Page(page) = &self.goal
-            && !(passed && page.is_empty())
+            && !(continues && page.iter().map(Bytes::len).sum::<usize>() < SLICE_BYTES)
         {
             // If this was the last shard, the cursor says so at once, which spares the client an empty page.
             let left = ctx

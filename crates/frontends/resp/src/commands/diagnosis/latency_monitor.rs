@@ -54,7 +54,7 @@ commands! {
 
     /// Reset latency data for one or more events
     "latency|reset" "[event...]" => reset {
-        arity: -2, tips: "request_policy:all_nodes response_policy:all_succeeded",
+        arity: -2, tips: "request_policy:all_nodes response_policy:agg_sum",
     }
 }
 

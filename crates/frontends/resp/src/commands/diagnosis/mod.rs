@@ -1,13 +1,14 @@
 //! Tools for finding slow commands, hot keys and the clients that cause them: SLOWLOG, LATENCY, MONITOR and QUORATE
 //! HOTKEYS.
 //!
-//! The workers of a node share one [`Diagnosis`]. Only a command that is slow, sampled or monitored takes any of its
-//! locks.
+//! The workers of a node share one [`Diagnosis`]. Only a function call, or a command that is slow, sampled or
+//! monitored, takes any of its locks.
 
 mod hot_keys;
 pub(crate) mod latency_monitor;
 pub(crate) mod monitor;
 mod redaction;
+pub(crate) mod running_functions;
 pub(crate) mod slow_log;
 pub(crate) mod totals;
 
@@ -18,27 +19,19 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use quorate_proto::{ClientsQuery, HotKey, SAMPLED_ONE_IN, SlowCommand, Subject};
 use quorate_random::scatter;
 
-use super::{Handler, commands, table};
+use super::table;
 use crate::connection::{ClientContext, ClientSession};
 use crate::failure::{Failure, Handled};
 use crate::wire::{Args, parse_i64};
 
-commands! {
-    for Handler { group: "server" }
-
-    /// Show helpful text about the different subcommands
-    "memory|help" => memory_help {
-        arity: 2, flags: "loading stale", since: "4.0.0", complexity: "O(1)",
-    }
-}
-
-/// A node's slow log, latency events, hot keys and MONITOR feed.
+/// A node's slow log, latency events, hot keys, running functions and MONITOR feed.
 #[derive(Debug, Default)]
 pub struct Diagnosis {
     slow_log: slow_log::SlowLog,
     spikes: latency_monitor::LatencyMonitor,
     feed: monitor::Feed,
     hot_keys: Mutex<hot_keys::HotKeys>,
+    functions: Mutex<running_functions::Calls>,
     /// The totals at the last CONFIG RESETSTAT.
     reset_at: Mutex<totals::Totals>,
 }
@@ -103,6 +96,7 @@ pub(crate) struct DiagnosisState {
     pub(crate) is_monitor: bool,
     /// The totals of all workers, for the postponed INFO or CONFIG RESETSTAT that is run again with them.
     pub(crate) totals: Option<Box<totals::Totals>>,
+    pub(crate) running_function: running_functions::Reported,
 }
 
 impl DiagnosisState {
@@ -148,13 +142,6 @@ pub(crate) fn survey(session: &mut ClientSession, args: &Args, subject: Subject)
         return Err(Failure::Syntax);
     }
     session.ask_clients(ClientsQuery::Survey(subject), true);
-    Ok(())
-}
-
-/// MEMORY HELP
-fn memory_help(session: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
-    let meaning = "Estimate the bytes of <key> in one replica, from <count> elements (default: 5).";
-    session.reply_help("MEMORY", &[("USAGE <key> [SAMPLES <count>]", meaning)]);
     Ok(())
 }
 

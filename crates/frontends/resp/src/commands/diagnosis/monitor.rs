@@ -11,11 +11,10 @@ use quorate_proto::ClientsQuery;
 use quorate_store::RouteMode;
 
 use super::{Diagnosis, lock, redaction};
-use crate::commands::pubsub::SUBSCRIBER_BYTES_MAX;
 use crate::commands::{Handler, commands, table};
 use crate::connection::{ClientContext, ClientSession};
-use crate::failure::Handled;
-use crate::wire::Args;
+use crate::failure::{Failure, Handled};
+use crate::wire::{Args, Writer};
 
 commands! {
     for Handler { group: "server" }
@@ -118,14 +117,19 @@ impl ClientSession {
         };
         let login = self.login_state.login.as_ref();
         let is_allowed = login.is_some_and(|login| login.user().authorize(&request).is_ok());
-        if !is_allowed || self.output.len() + self.replies.bytes() > SUBSCRIBER_BYTES_MAX {
+        if !is_allowed || self.is_backlogged() {
             return false;
         }
-        self.reply(|writer| {
+        let write = |writer: &mut Writer<'_>| {
             String::from_utf8_lossy(feed)
                 .lines()
                 .for_each(|line| writer.simple(line))
-        });
+        };
+        let protocol = self.protocol;
+        match self.after_exec() {
+            Some(later) => write(&mut Writer::new(later, protocol)),
+            None => self.reply(write),
+        }
         self.output.end_reply();
         true
     }
@@ -134,6 +138,11 @@ impl ClientSession {
 /// MONITOR. The reply comes when the nodes have switched their feeds on. In proxy mode the cluster looks like one
 /// server, so the client sees the commands of all nodes; otherwise only those of this one.
 fn monitor(session: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
+    if session.executing.is_nested {
+        return Err(Failure::Fixed(
+            "ERR MONITOR isn't allowed for DENY BLOCKING client",
+        ));
+    }
     session.diagnosis.is_monitor = true;
     let is_for_all_nodes = session.routing.mode == RouteMode::Proxy;
     session.ask_clients(ClientsQuery::Monitor, is_for_all_nodes);

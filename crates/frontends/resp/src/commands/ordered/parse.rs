@@ -47,11 +47,11 @@ fn raw(name: &[u8], words: &mut Words<'_>) -> Result<ForwardBody, Failure> {
             column: words.column()?,
         }
         .into(),
-        b"scan" => OrderedRead::RawScan {
-            scan: words.scan()?,
-            column: words.column()?,
+        b"scan" => {
+            let (scan, column) = words.scan()?;
+            let column = column.unwrap_or(Column::Default);
+            OrderedRead::RawScan { scan, column }.into()
         }
-        .into(),
         _ => return Err(Failure::Syntax),
     })
 }
@@ -72,11 +72,10 @@ fn txn(name: &[u8], words: &mut Words<'_>) -> Result<ForwardBody, Failure> {
             keys: vec![words.next()?],
         }
         .into(),
-        b"scan" => OrderedRead::Scan {
-            at: words.number()?.into(),
-            scan: words.scan()?,
-        }
-        .into(),
+        b"scan" => match (words.number()?.into(), words.scan()?) {
+            (at, (scan, None)) => OrderedRead::Scan { at, scan }.into(),
+            (_, (_, Some(_))) => return Err(Failure::Syntax),
+        },
         _ => txn_write(name, words)?.into(),
     })
 }
@@ -163,19 +162,24 @@ impl Words<'_> {
     }
 
     fn column(&mut self) -> Result<Column, Failure> {
-        if !self.take("cf") {
-            return Ok(Column::Default);
+        if self.take("cf") {
+            self.column_name()
+        } else {
+            Ok(Column::Default)
         }
+    }
+
+    fn column_name(&mut self) -> Result<Column, Failure> {
         Column::named(&self.next()?).ok_or(Failure::Fixed(
             "ERR the column family must be default, write or lock",
         ))
     }
 
-    /// Parses the options of a scan. Each bound narrows the range, so a client can append a cursor to the command that
-    /// returned it.
-    fn scan(&mut self) -> Result<Scan, Failure> {
+    /// Parses the options of a scan, in any order. Each bound narrows the range, so a client can append a cursor to the
+    /// command that returned it.
+    fn scan(&mut self) -> Result<(Scan, Option<Column>), Failure> {
         let mut scan = Scan::new(KeyRange::default(), LIMIT);
-        let (mut start, mut ends) = (Bytes::new(), Vec::new());
+        let (mut start, mut ends, mut column) = (Bytes::new(), Vec::new(), None);
         loop {
             if self.take("from") {
                 start = start.max(self.next()?);
@@ -190,6 +194,8 @@ impl Words<'_> {
                 scan.limit = limit.ok_or(Failure::NotAnInteger)?;
             } else if self.take("rev") {
                 scan.is_reverse = true;
+            } else if self.take("cf") {
+                column = Some(self.column_name()?);
             } else {
                 break;
             }
@@ -199,7 +205,7 @@ impl Words<'_> {
             Some(end) if end.is_empty() => KeyRange::new("\0", "\0"),
             end => KeyRange::new(start, end.unwrap_or_default()),
         };
-        Ok(scan)
+        Ok((scan, column))
     }
 
     fn mutations(&mut self) -> Result<Vec<Mutation>, Failure> {

@@ -1,8 +1,8 @@
 //! Handles `redis.call` from a running script, on the script's thread at the shard's leader.
 //!
 //! The node that receives an EVAL encodes who sent it, and that travels with the script. [`Caller`] uses it to check
-//! each call against the user's permissions and the script's slot. It answers INFO itself, and passes all other
-//! commands to the Redis model.
+//! each call against the user's permissions and the script's slot. It answers INFO itself, and passes other
+//! commands to the Redis model or to the [`ScriptNode`].
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -13,6 +13,7 @@ use quorate_model_redis::scripts::{ScriptCall, Shard};
 use quorate_model_redis::{KEY_BYTES_MAX, commands, slot_of};
 use quorate_proto::{Feature, RedisVersion, Reply, Token};
 
+use super::node_calls::ScriptNode;
 use crate::command_stats::Counter;
 use crate::commands::permissions::{self, Refused};
 use crate::commands::table::{self, CommandSpec};
@@ -39,6 +40,7 @@ pub struct Caller {
     /// If the client tracks the keys that the script reads: its id, and the keys that were already reported to its
     /// node.
     tracker: Option<(u64, RefCell<BTreeSet<Bytes>>)>,
+    node: Option<ScriptNode>,
 }
 
 impl Caller {
@@ -69,7 +71,14 @@ impl Caller {
             is_read_only,
             may_cross: flags & MAY_CROSS != 0,
             tracker: client.map(|client| (client, RefCell::new(call.keys.iter().cloned().collect()))),
+            node: None,
         }
+    }
+
+    /// Lets the script call the commands that a node answers. Without a node they are refused.
+    #[must_use]
+    pub fn on(self, node: Option<ScriptNode>) -> Self {
+        Self { node, ..self }
     }
 
     /// Runs a command for the script. `None` means that the script must be aborted.
@@ -107,7 +116,7 @@ impl Caller {
                 }
             });
         }
-        let reply = self.run(spec.name, &args, words, shard)?;
+        let reply = self.run(spec, &args, words, shard)?;
         spec.counters()
             .ran(matches!(reply.tokens().next(), Some(Token::Error(_))));
         Some(reply)
@@ -115,32 +124,26 @@ impl Caller {
 
     fn run(
         &self,
-        name: &str,
+        spec: &'static CommandSpec,
         args: &Args,
         mut words: Vec<Bytes>,
         shard: &mut Shard<'_, '_>,
     ) -> Option<Reply> {
-        match name {
-            "info" => Some(info(args, shard.cluster_version())),
-            "xread" | "xreadgroup"
-                if commands::stream_read(&words).is_some_and(|read| read.block_ms.is_some()) =>
-            {
-                let name = String::from_utf8_lossy(args.get(0));
-                Some(error(&format!(
-                    "ERR {name} command is not allowed with BLOCK option from scripts"
-                )))
-            }
-            _ => {
-                commands::dump::name_restore(&mut words);
-                // Some commands have a corrected variant, which replicas of older releases do not know. The first
-                // corrections store nothing new, so they are safe in every cluster version: only effects reach the log.
-                commands::correct(
-                    &mut words,
-                    shard.cluster_version().max(Feature::Corrections.since()),
-                );
-                shard.call(words)
-            }
+        if spec.name == "info" {
+            return Some(info(args, shard.cluster_version()));
         }
+        if spec.is_for_node {
+            let reply = self.node.as_ref().and_then(|node| node.call(spec, args));
+            return Some(reply.unwrap_or_else(|| error(NOT_ALLOWED)));
+        }
+        commands::dump::name_restore(&mut words);
+        // Some commands have a corrected variant, which replicas of older releases do not know. The first corrections
+        // store nothing new, so they are safe in every cluster version: only effects reach the log.
+        commands::correct(
+            &mut words,
+            shard.cluster_version().max(Feature::Corrections.since()),
+        );
+        shard.call(words)
     }
 
     fn may_run(&self, args: &Args) -> Reply {
@@ -157,7 +160,7 @@ impl Caller {
         match &self.login {
             Some(login) if login.allows_all() => Ok(()),
             Some(login) => permissions::check(login.user(), spec, args),
-            None => Err(Refused::Denied(Denial::Command, Vec::new())),
+            None => Err(Refused::Denied(Denial::Command, spec.name.into())),
         }
     }
 
@@ -168,19 +171,19 @@ impl Caller {
             return Err("ERR Wrong number of args calling Redis command from script".into());
         }
         let known = spec.in_shard;
-        if spec.has_flag("noscript") || known.is_none() && spec.name != "info" {
+        if spec.has_flag("noscript") || known.is_none() && !spec.is_for_node {
             return Err(NOT_ALLOWED.into());
         }
-        self.check_permissions(spec, args).map_err(|refused| match refused {
-            Refused::Denied(Denial::Command, _) => {
-                "ERR The user executing the script can't run this command or subcommand"
-            }
-            Refused::Denied(Denial::Channel(_), _) => {
-                "ERR The user executing the script can't publish to the channel mentioned in the command"
-            }
-            Refused::Denied(Denial::Key(_), _) | Refused::SortOption(_) => {
-                "ERR The user executing the script can't access at least one of the keys mentioned in the command arguments"
-            }
+        self.check_permissions(spec, args).map_err(|refused| {
+            let user = self
+                .login
+                .as_ref()
+                .map_or(&b"(deleted)"[..], |login| login.user().name());
+            let why = match refused {
+                Refused::Denied(denial, object) => permissions::explain(user, denial, &object),
+                Refused::SortOption(_) => permissions::explain(user, Denial::Key(0), b""),
+            };
+            format!("ERR ACL failure in script: {}", String::from_utf8_lossy(&why))
         })?;
         if self.is_read_only && known.is_some_and(|known| known.writes) {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use quorate_model_redis::commands::functions::{
     ADD_LIBRARIES, REMOVE_LIBRARIES, SHOW_LIBRARIES, TO_EACH_NODE, is_on_libraries,
 };
+use quorate_proto::{ClientsQuery, Feature};
 use quorate_store::RouteMode;
 
 use super::{eval, kill};
@@ -12,6 +13,7 @@ use crate::commands::data::Prepared;
 use crate::commands::table::CommandSpec;
 use crate::commands::{Handler, commands};
 use crate::connection::reply::Shape;
+use crate::connection::reply_queue::Entry;
 use crate::connection::{ClientContext, ClientSession};
 use crate::failure::{Failure, Handled};
 use crate::wire::Args;
@@ -93,8 +95,8 @@ commands! {
         complexity: "O(N), N being the length of the payload",
     }
 
-    /// Count libraries and functions
-    "function|stats" => eval {
+    /// Show the running function, and count libraries and functions
+    "function|stats" => stats {
         arity: 2, flags: "noscript allow_busy",
         tips: "nondeterministic_output request_policy:all_shards response_policy:special",
         complexity: "O(N), N being the number of functions",
@@ -148,8 +150,8 @@ impl ClientSession {
         }
         if on_libraries < all.len() || watched.as_ref().is_some_and(|watched| !watched.is_empty()) {
             return Err(Failure::Fixed(
-                "EXECABORT in a database that is sharded or has a dedicated shard, a transaction with FUNCTION cannot \
-                 contain other commands or watch keys; nothing was run",
+                "EXECABORT in a database that is sharded or has a dedicated shard, a transaction cannot have both FUNCTION \
+                 and FCALL, nor under ONCE both FUNCTION and keys; nothing was run",
             ));
         }
         let selected = self.routing.database;
@@ -158,6 +160,25 @@ impl ClientSession {
         self.routing.database = selected;
         handled
     }
+}
+
+/// FUNCTION STATS. A function runs wherever its keys are, so the nodes are asked first, and then the libraries' shard.
+fn stats(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    let running = &mut session.diagnosis.running_function;
+    if !std::mem::take(&mut running.is_answered) {
+        let asks_all = session.routing.mode == RouteMode::Proxy && ctx.node.knows(Feature::Redis8Behavior);
+        session.ask_clients(ClientsQuery::RunningFunction, asks_all);
+        session.order.postpone(args);
+        session.statistics.leave_untimed();
+        return Ok(());
+    }
+    let entry_id = session.replies.next();
+    eval(session, args, ctx)?;
+    if let Some(Entry::Single { shape, .. }) = session.replies.get_mut(entry_id) {
+        *shape = Shape::FunctionStats;
+        session.order.run_alone();
+    }
+    Ok(())
 }
 
 /// FUNCTION HELP
@@ -181,7 +202,10 @@ fn help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>)
                 "RESTORE <payload> [FLUSH|APPEND|REPLACE]",
                 "Load all libraries of a payload, or none.",
             ),
-            ("STATS", "Count libraries and functions."),
+            (
+                "STATS",
+                "Show the running function, and count libraries and functions.",
+            ),
         ],
     );
     Ok(())

@@ -2,11 +2,12 @@
 //!
 //! A script is sent with its text to the leader of its keys' shard, which runs it and replicates only its effects.
 //! `text_cache` and `function_code` fetch code that the command does not carry, `functions` has FCALL and FUNCTION, and
-//! `caller` handles the commands that a running script calls.
+//! `caller` and `node_calls` handle the commands that a running script calls.
 
 pub(crate) mod caller;
 pub(crate) mod function_code;
 pub(crate) mod functions;
+pub(crate) mod node_calls;
 pub(crate) mod text_cache;
 
 use bytes::Bytes;
@@ -117,7 +118,8 @@ pub(crate) fn script_of(spec: &CommandSpec, args: &Args) -> Result<(Bytes, Optio
     Ok((args.get(1).to_ascii_lowercase().into(), None))
 }
 
-fn with_digest(source: Bytes) -> Result<(Bytes, Option<Bytes>), Failure> {
+/// The digest of a script, and its text.
+pub(crate) fn with_digest(source: Bytes) -> Result<(Bytes, Option<Bytes>), Failure> {
     if source.len() > SOURCE_BYTES_MAX {
         return Err(Failure::Fixed("ERR a script has at most 4 MiB"));
     }
@@ -139,7 +141,7 @@ pub(crate) fn store_command(mode: ScriptMode, digest: &Bytes, source: Option<&By
 }
 
 impl ClientSession {
-    /// Whether this scripting command is allowed in a transaction.
+    /// Whether a shard can run this scripting command as part of a transaction.
     pub(crate) fn may_queue_script(&self, spec: &CommandSpec, ctx: &ClientContext<'_>) -> bool {
         // SCRIPT can be part of a transaction only in the shard that stores the texts.
         let manages = matches!(spec.name, "script|load" | "script|exists" | "script|flush")

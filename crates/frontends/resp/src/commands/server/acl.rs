@@ -2,11 +2,11 @@
 //!
 //! Users belong to the cluster, not to a node: a change is replicated, and there is no ACL file.
 
-use quorate_acl::{CATEGORIES, Change, DEFAULT, Denial, PLACEHOLDER, Rules, Selector, commands_in};
+use quorate_acl::{CATEGORIES, Change, DEFAULT, PLACEHOLDER, Rules, Selector, commands_in};
 use quorate_proto::Feature;
 
 use crate::commands::permissions::{self, Refused};
-use crate::commands::{Handler, commands, integer, table};
+use crate::commands::{Handler, TO_ALL_NODES, commands, integer, table};
 use crate::connection::auth::Success;
 use crate::connection::{ClientContext, ClientSession, PendingAction};
 use crate::failure::{self, Failure, Handled};
@@ -27,7 +27,7 @@ commands! {
 
     /// Delete users, and close their connections
     "acl|deluser" "username..." => deluser {
-        arity: -3, flags: "admin noscript loading stale",
+        arity: -3, flags: "admin noscript loading stale", tips: TO_ALL_NODES,
         since: "6.0.0", complexity: "O(N), N being the size of all users",
     }
 
@@ -70,12 +70,13 @@ commands! {
 
     /// Refused: the cluster keeps the users
     "acl|save" => no_file {
-        arity: 2, flags: "admin noscript loading stale", since: "6.0.0", complexity: "O(1)",
+        arity: 2, flags: "admin noscript loading stale", tips: TO_ALL_NODES,
+        since: "6.0.0", complexity: "O(1)",
     }
 
     /// Make or change a user
     "acl|setuser" "username [rule...]" => setuser {
-        arity: -3, flags: "admin noscript loading stale",
+        arity: -3, flags: "admin noscript loading stale", tips: TO_ALL_NODES,
         since: "6.0.0", complexity: "O(N), N being the size of all users",
     }
 
@@ -324,16 +325,7 @@ fn dryrun(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>)
         None => writer.error(&failure::quoting("ERR Command '", args.get(0), "' not found")),
         Some(Ok(()) | Err(Refused::SortOption(_))) => writer.ok(),
         Some(Err(Refused::Denied(denial, name))) => {
-            let (verb, what) = match denial {
-                Denial::Command => ("run", "' command"),
-                Denial::Key(_) => ("access", "' key"),
-                Denial::Channel(_) => ("access", "' channel"),
-            };
-            writer.bulk(&failure::quoting(
-                &format!("This user has no permissions to {verb} the '"),
-                &name,
-                what,
-            ));
+            writer.bulk(&permissions::explain_in_full(user.name(), denial, &name));
         }
     });
     Ok(())

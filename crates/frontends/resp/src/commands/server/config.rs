@@ -5,7 +5,7 @@ use quorate_proto::Feature;
 
 use super::acl;
 use crate::commands::diagnosis::totals;
-use crate::commands::{Handler, commands};
+use crate::commands::{Handler, TO_ALL_NODES, commands};
 use crate::connection::{ClientContext, ClientSession};
 use crate::failure::{self, Failure, Handled, Text};
 use crate::wire::Args;
@@ -19,7 +19,7 @@ commands! {
     }
 
     /// Get the values of configuration parameters
-    "config|get" "parameter(parameter)..." => get {
+    "config|get" "parameter..." => get {
         arity: -3, flags: "admin noscript loading stale",
         since: "2.0.0", complexity: "O(N), N being the number of patterns",
     }
@@ -31,21 +31,26 @@ commands! {
 
     /// Reset the stats returned by INFO
     "config|resetstat" => totals::reset {
-        arity: 2, alone: true, flags: "admin noscript loading stale", since: "2.0.0", complexity: "O(1)",
+        arity: 2, alone: true, flags: "admin noscript loading stale", tips: TO_ALL_NODES,
+        since: "2.0.0", complexity: "O(1)",
     }
 
     /// Rewrite the configuration file with the in memory configuration
     "config|rewrite" => rewrite {
-        arity: 2, flags: "admin noscript loading stale", since: "2.8.0", complexity: "O(1)",
+        arity: 2, flags: "admin noscript loading stale", tips: TO_ALL_NODES,
+        since: "2.8.0", complexity: "O(1)",
     }
 
     /// Set configuration parameters to the given values
     "config|set" "parameter_value(parameter value)..." => set {
         arity: -4, flags: "admin noscript loading stale",
-        tips: "request_policy:all_nodes response_policy:all_succeeded",
+        tips: TO_ALL_NODES,
         since: "2.0.0", complexity: "O(1)",
     }
 }
+
+/// The settings that CONFIG GET shows as empty, whatever they are.
+const HIDDEN: [&str; 3] = ["bind", "dir", "requirepass"];
 
 /// The settings that clients ask for. Redis's durability settings get the values that come closest to the truth, which
 /// is that every write is on the disks of a majority before it is acknowledged.
@@ -76,6 +81,14 @@ fn settings(ctx: &ClientContext<'_>) -> Vec<(&'static str, String)> {
             },
         ),
         ("dir", String::new()),
+        // Up to these sizes, OBJECT ENCODING and the order of elements are those of Redis's compact encodings.
+        ("hash-max-listpack-entries", "512".into()),
+        ("hash-max-listpack-value", "64".into()),
+        ("set-max-intset-entries", "512".into()),
+        ("set-max-listpack-entries", "128".into()),
+        ("set-max-listpack-value", "64".into()),
+        ("zset-max-listpack-entries", "128".into()),
+        ("zset-max-listpack-value", "64".into()),
         ("io-threads", "1".into()),
         ("lazyfree-lazy-user-flush", "no".into()),
         ("list-max-listpack-size", "-2".into()),
@@ -147,46 +160,48 @@ fn set(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) ->
         session.set_key_events(events);
         return Ok(());
     }
-    let known = |name: &[u8]| {
-        settings(ctx)
-            .iter()
-            .any(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()))
-    };
-    let mut names = (2..args.len()).step_by(2).map(|at| args.get(at));
-    let done = match names.find(|name| !known(name)) {
-        Some(name) => Err(failure::quoting(
-            "ERR Unknown option or number of arguments for CONFIG SET - '",
-            name,
-            "'",
-        )),
-        None => set_all(args, ctx),
-    };
-    session.reply(|writer| match done {
-        Ok(()) => writer.ok(),
-        Err(text) => writer.error(&text),
-    });
-    Ok(())
+    match set_all(args, ctx) {
+        Ok(()) => session.reply_ok(),
+        Err(text) => session.reply_error(&text),
+    }
 }
 
-/// Changes all of the given settings, or none.
+/// Changes all of the given settings, or none. A fixed setting may be given the value that it has: applications set
+/// what they rely on when they start.
 fn set_all(args: &Args, ctx: &ClientContext<'_>) -> Result<(), Text> {
-    let mut changes = Vec::new();
+    let current = settings(ctx);
+    let (mut named, mut changes) = (Vec::new(), Vec::new());
     for at in (2..args.len()).step_by(2) {
-        let name = args.get(at);
+        let (given, value) = (args.get(at), args.get(at + 1));
         let failed = |why: &str| {
             failure::quoting(
                 "ERR CONFIG SET failed (possibly related to argument '",
-                name,
+                given,
                 &format!("') - {why}"),
             )
         };
-        let mut all = ctx.node.diagnosis.settings().into_iter();
-        let setting = all.find(|setting| name.eq_ignore_ascii_case(setting.name.as_bytes()));
-        let setting = setting.ok_or_else(|| failed("can't set immutable config"))?;
-        changes.push((
-            setting,
-            setting.parse(args.get(at + 1)).map_err(|why| failed(&why))?,
-        ));
+        let Some((name, holds)) = current.iter().find(|(name, _)| args.is(at, name)) else {
+            return Err(failure::quoting(
+                "ERR Unknown option or number of arguments for CONFIG SET - '",
+                given,
+                "'",
+            ));
+        };
+        if named.contains(name) {
+            return Err(failed("duplicate parameter"));
+        }
+        named.push(*name);
+        match ctx
+            .node
+            .diagnosis
+            .settings()
+            .into_iter()
+            .find(|setting| setting.name == *name)
+        {
+            Some(setting) => changes.push((setting, setting.parse(value).map_err(|why| failed(&why))?)),
+            None if value.eq_ignore_ascii_case(holds.as_bytes()) && !HIDDEN.contains(name) => {}
+            None => return Err(failed("can't set immutable config")),
+        }
     }
     changes
         .into_iter()
@@ -210,7 +225,7 @@ fn help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>)
             ),
             (
                 "SET <directive> <value>",
-                "Set requirepass, notify-keyspace-events, slowlog-* or latency-monitor-threshold.",
+                "Set requirepass, notify-keyspace-events, slowlog-* or latency-monitor-threshold. Others take only their value.",
             ),
             (
                 "RESETSTAT",

@@ -6,7 +6,7 @@
 //!
 //! Codes such as E8 name rules in `docs/internals/rules.md`.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use quorate_acl::Login;
@@ -30,38 +30,43 @@ const SAME_CAUSE_US: u64 = 100_000;
 pub enum Invalidation {
     /// These keys.
     Keys(Vec<Bytes>),
+    /// These groups of keys, each with one of the prefixes of BCAST.
+    Groups(Vec<Vec<Bytes>>),
     /// Everything.
     All,
 }
 
 impl Invalidation {
     fn bytes(&self) -> usize {
-        let keys = match self {
-            Self::Keys(keys) => &keys[..],
-            Self::All => &[],
-        };
-        size_of::<Self>() + size_of_val(keys) + keys.iter().map(Bytes::len).sum::<usize>()
+        let of = |keys: &[Bytes]| size_of_val(keys) + keys.iter().map(Bytes::len).sum::<usize>();
+        size_of::<Self>()
+            + match self {
+                Self::Keys(keys) => of(keys),
+                Self::Groups(groups) => groups.iter().map(|keys| of(keys)).sum(),
+                Self::All => 0,
+            }
     }
 
     fn write(&self, writer: &mut Writer<'_>, protocol: Protocol) {
-        let mut write = |key: Option<&Bytes>| {
+        let mut write = |keys: Option<&[Bytes]>| {
             let head: &[&[u8]] = match protocol {
                 Protocol::Resp2 => &[b"message", b"__redis__:invalidate"],
                 Protocol::Resp3 => &[b"invalidate"],
             };
             writer.push(head.len() + 1);
             head.iter().for_each(|part| writer.bulk(part));
-            match key {
-                Some(key) => {
-                    writer.array(1);
-                    writer.bulk(key);
+            match keys {
+                Some(keys) => {
+                    writer.array(keys.len());
+                    keys.iter().for_each(|key| writer.bulk(key));
                 }
                 None => writer.null(),
             }
         };
         match self {
-            // Outside of BCAST, Redis names one key in each, and a client may count on that.
-            Self::Keys(keys) => keys.iter().map(Some).for_each(write),
+            // Outside of BCAST, Redis names one key in each message, and a client may count on that.
+            Self::Keys(keys) => keys.chunks(1).map(Some).for_each(write),
+            Self::Groups(groups) => groups.iter().for_each(|keys| write(Some(keys))),
             Self::All => write(None),
         }
     }
@@ -153,7 +158,10 @@ impl ClientSession {
         if !options.bcast {
             return Some(Invalidation::Keys(keys.iter().map(copy).collect()));
         }
-        let mut keys = keys.iter().filter(|key| options.has_prefix_of(key)).peekable();
+        let mut keys = keys
+            .iter()
+            .filter(|key| options.prefixes_of(key).next().is_some())
+            .peekable();
         keys.peek()?;
         let login = self.login_state.login.as_ref()?;
         let before = tracking.login.replace(login.clone());
@@ -162,11 +170,18 @@ impl ClientSession {
         if before.as_ref().map(Login::user) != Some(login.user()) || access.standing != Standing::Current {
             return Some(Invalidation::All);
         }
-        let keys: Vec<_> = keys
-            .filter(|key| login.user().may_read_key(key))
-            .map(copy)
-            .collect();
-        (!keys.is_empty()).then_some(Invalidation::Keys(keys))
+        let mut groups = BTreeMap::<_, BTreeSet<_>>::new();
+        for key in keys.filter(|key| login.user().may_read_key(key)) {
+            for prefix in options.prefixes_of(key) {
+                groups.entry(prefix).or_default().insert(key);
+            }
+        }
+        let groups = Vec::from_iter(
+            groups
+                .into_values()
+                .map(|keys| keys.into_iter().map(copy).collect()),
+        );
+        (!groups.is_empty()).then_some(Invalidation::Groups(groups))
     }
 
     /// A command may block forever, so invalidations do not wait for it. Instead, the keys that it reads are
@@ -182,6 +197,7 @@ impl ClientSession {
     pub(crate) fn release_invalidations(&mut self) {
         // The output of a session (a connection's state) that has ended may stop within a reply.
         while !self.ended()
+            && self.after_exec().is_none()
             && let Some(tracking) = &mut self.tracking
         {
             let is_blocked = matches!(self.replies.head(), Some(Entry::Blocked(_)));

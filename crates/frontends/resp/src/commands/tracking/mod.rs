@@ -202,6 +202,27 @@ impl ClientSession {
         handled
     }
 
+    /// Lets a queued CLIENT CACHING YES take effect at once, because the transaction's reads run before it. NO is left
+    /// without effect: tracking too many keys is harmless.
+    pub(crate) fn anticipate_caching(&mut self, args: &Args) {
+        let is_optin = self.tracking_options().is_some_and(|options| options.optin);
+        if let Some(tracking) = &mut self.tracking {
+            tracking.is_caching_reversed |= is_optin && args.is(2, "yes");
+        }
+    }
+
+    /// Ends the effect of a transaction's CLIENT CACHING, and sends the invalidations that waited for the reply to EXEC.
+    pub(crate) fn track_after_exec(&mut self, has_untracked_reads: bool) {
+        let Some(tracking) = &mut self.tracking else {
+            return;
+        };
+        tracking.is_caching_reversed = false;
+        if has_untracked_reads {
+            self.hold_invalidation(Invalidation::All);
+        }
+        self.release_invalidations();
+    }
+
     /// Tells the worker which keys a command reads. This happens before the read, so that no later change is missed.
     pub(crate) fn track_keys(&mut self, spec: &CommandSpec, args: &Args) {
         let keys = self.cached_keys(spec, args);

@@ -119,12 +119,14 @@ impl Options {
         self.prefix_bytes + size_of_val(self.prefixes())
     }
 
-    pub(super) fn has_prefix_of(&self, key: &Bytes) -> bool {
+    /// The prefixes that a key has: at most the empty one and one other.
+    pub(super) fn prefixes_of(&self, key: &Bytes) -> impl Iterator<Item = &Bytes> {
         let before = &self.prefixes[..self.prefixes.partition_point(|prefix| prefix <= key)];
-        [before.first(), before.last()]
+        let candidates = before
+            .first()
             .into_iter()
-            .flatten()
-            .any(|prefix| key.starts_with(prefix))
+            .chain(before.iter().skip(1).next_back());
+        candidates.filter(move |prefix| key.starts_with(prefix))
     }
 
     /// Whether the client caches what it reads next. CLIENT CACHING reverses the default of OPTIN and OPTOUT.

@@ -178,7 +178,10 @@ impl ClientSession {
     /// commands and disconnect without reading the replies.
     #[must_use]
     pub fn has_unsent(&self) -> bool {
-        self.pipeline.has_unsent() || self.order.has_waiting() || self.order.is_sending()
+        self.pipeline.has_unsent()
+            || self.order.has_waiting()
+            || self.order.is_sending()
+            || self.remainder.is_some() && !self.ended()
     }
 
     /// Whether parsing stopped before the end of the input.
@@ -206,7 +209,8 @@ impl ClientSession {
         self.flow.stop = if self.full() {
             Some(Stop::Full)
         } else {
-            (has_enough_requests && !self.input.buffer().is_empty()).then_some(Stop::Paused)
+            (has_enough_requests && (!self.input.buffer().is_empty() || self.remainder.is_some()))
+                .then_some(Stop::Paused)
         };
         self.stopped()
     }
@@ -229,7 +233,7 @@ impl ClientSession {
             || self.output.len() > self.flow.limits.output_bytes_max
             || self.order.is_sending()
             || !self.flow.deferred.is_empty()
-            || self.login_state.is_held
+            || self.order.is_held
             || self.input.is_restricted() && self.output.len() > crate::wire::UNAUTHENTICATED_BYTES_MAX
             || self.order.is_one_at_a_time() && !self.replies.is_empty()
     }

@@ -140,7 +140,7 @@ impl ClientSession {
             answer,
         };
         *entry = match (answer, shape) {
-            (Answer::Reply(reply), Shape::Plain | Shape::Selecting(_)) => {
+            (Answer::Reply(reply), Shape::Plain | Shape::Transaction(_)) => {
                 Unwritten::Tokens(reply, ReplyCursor::default(), failures).into_entry(protocol, None)
             }
             (Answer::Ordered(answer), Shape::Plain | Shape::Descending) => match *answer {
@@ -211,6 +211,7 @@ impl ClientSession {
         self.flow.forget_all_deferred();
         self.order.drop_waiting();
         self.blocking = None;
+        self.remainder = None;
         self.end();
     }
 

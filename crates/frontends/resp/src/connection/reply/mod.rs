@@ -39,8 +39,11 @@ pub(crate) enum Shape {
     Watched,
     /// The marks of the keys (WATCHMARK).
     Marks,
-    /// As `Plain`, for a transaction that contains a SELECT. If it has run, the connection switches to this database.
-    Selecting(u8),
+    /// A transaction with a SELECT, or with commands for the node. If it has run, the connection switches to this
+    /// database, and those commands follow.
+    Transaction(u8),
+    /// The counts of FUNCTION STATS, to which the session adds the running function.
+    FunctionStats,
     /// A page of ordered keys in descending order (REV).
     Descending,
     /// As `Plain`, but an answer about ordered keys stays in its binary encoding (QUORATE BACKUP ORDERED).
@@ -84,7 +87,8 @@ impl Shape {
             | Shape::BulkOrEmpty
             | Shape::Controller(_)
             | Shape::Watched
-            | Shape::Selecting(_)
+            | Shape::Transaction(_)
+            | Shape::FunctionStats
             | Shape::Descending
             | Shape::Encoded
             | Shape::Marks => deadline_ms,

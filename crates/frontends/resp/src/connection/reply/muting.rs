@@ -36,6 +36,22 @@ impl Muting {
         }
     }
 
+    /// Withdraws a SKIP that has just run. Returns whether there was one.
+    pub(crate) fn take_skip(&mut self) -> bool {
+        let skips = self.mode == ReplyMode::SkipNext;
+        if skips {
+            self.mode = ReplyMode::On;
+        }
+        skips
+    }
+
+    /// Mutes this command and the next, unless replies are off anyway.
+    pub(crate) fn skip_next(&mut self) {
+        if self.mode != ReplyMode::Off {
+            self.mode = ReplyMode::SkipNext;
+        }
+    }
+
     pub(crate) fn switch_on(&mut self) {
         self.mode = ReplyMode::On;
     }
@@ -79,12 +95,12 @@ impl ClientSession {
 
 /// CLIENT REPLY ON | OFF | SKIP
 pub(crate) fn client_reply(session: &mut ClientSession, args: &Args, _: &mut ClientContext<'_>) -> Handled {
-    let mode = &mut session.replies.muting.mode;
-    *mode = match args.get(2).to_ascii_lowercase().as_slice() {
-        b"on" => ReplyMode::On,
-        b"skip" if *mode != ReplyMode::Off => ReplyMode::SkipNext,
-        b"off" | b"skip" => ReplyMode::Off,
+    let muting = &mut session.replies.muting;
+    match args.get(2).to_ascii_lowercase().as_slice() {
+        b"on" => muting.switch_on(),
+        b"off" => muting.mode = ReplyMode::Off,
+        b"skip" => muting.skip_next(),
         _ => return Err(Failure::Syntax),
-    };
+    }
     session.reply_ok()
 }

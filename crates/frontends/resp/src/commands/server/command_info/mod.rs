@@ -4,6 +4,7 @@
 pub(crate) mod manual;
 mod syntax;
 
+use bytes::Bytes;
 use quorate_acl::CATEGORIES;
 use quorate_model_redis::commands::spec::{Find, KeySpec};
 use quorate_model_redis::glob_match;
@@ -36,8 +37,13 @@ commands! {
     }
 
     /// Extract keys given a full Redis command
-    "command|getkeys" => getkeys {
-        arity: -4, flags: "loading stale", since: "2.8.13", complexity: "O(N), N being the number of arguments",
+    "command|getkeys" "command [arg...]" => getkeys {
+        arity: -3, flags: "loading stale", since: "2.8.13", complexity: "O(N), N being the number of arguments",
+    }
+
+    /// Extract keys and access flags given a full Redis command
+    "command|getkeysandflags" "command [arg...]" => getkeys {
+        arity: -3, flags: "loading stale", since: "7.0.0", complexity: "O(N), N being the number of arguments",
     }
 
     /// Show helpful text about the different subcommands
@@ -259,56 +265,54 @@ fn list(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) 
     Ok(())
 }
 
-/// `COMMAND GETKEYS command [arg ...]`
+/// `COMMAND GETKEYS command [arg ...]` and GETKEYSANDFLAGS
 fn getkeys(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
-    // In `COMMAND GETKEYS ONCE STATUS session seq key ...` the keys begin at index 6.
-    if args.len() > 6 && args.is(2, "once") && args.is(3, "status") {
-        let keys: Vec<&[u8]> = args.iter().skip(6).collect();
-        reply_keys(session, &keys);
-        return Ok(());
+    let keys = keys_of(&args.tail(2))?;
+    let with_flags = args.is(1, "getkeysandflags");
+    session.reply(|writer| {
+        writer.array(keys.len());
+        for (key, flags) in &keys {
+            if with_flags {
+                writer.array(2);
+            }
+            writer.bulk(key);
+            if with_flags {
+                write_flags(&flags.replace("variable_flags", ""), writer);
+            }
+        }
+    });
+    Ok(())
+}
+
+/// The keys of a command, each with its flags. Those of ONCE (the exactly-once wrapper) are those of its write.
+fn keys_of(command: &Args) -> Result<Vec<(Bytes, &'static str)>, Failure> {
+    if command.is(0, "once") && command.is(1, "status") && command.len() > 4 {
+        return Ok(command
+            .bytes_from(4)
+            .map(|key| (key, "RW access update"))
+            .collect());
     }
-    let inner = inner_request(args);
-    let args = inner.as_ref().unwrap_or(args);
-    let arguments = args.len() - 2;
-    let mut spec = find(args.get(2)).ok_or(Failure::Fixed("ERR Invalid command specified"))?;
-    if !spec.subcommands.is_empty() {
-        let name = [args.get(2), b"|", args.get(3)].concat();
-        spec = find(&name).ok_or(Failure::Fixed("ERR Invalid command specified"))?;
-    }
-    if spec.keys.is_empty() {
+    let wrapped_at = if command.is(3, "ack") { 5 } else { 3 };
+    let wrapped = (command.is(0, "once") && wrapped_at < command.len()).then(|| command.tail(wrapped_at));
+    let command = wrapped.as_ref().unwrap_or(command);
+    let spec = table::look_up(command).map_err(|_| Failure::Fixed("ERR Invalid command specified"))?;
+    if spec.keys.iter().all(|keys| keys.flags == "not_key") {
         return Err(Failure::Fixed("ERR The command has no key arguments"));
     }
-    if !spec.arity_fits(arguments) {
+    if !spec.arity_fits(command.len()) {
         return Err(Failure::Fixed(
             "ERR Invalid number of arguments specified for command",
         ));
     }
-    let command = args.tail(2);
-    let indexes = spec
-        .key_places(&command)
-        .ok_or(Failure::Fixed("ERR Invalid arguments specified for command"))?;
-    let keys: Vec<&[u8]> = indexes.into_iter().map(|at| command.get(at)).collect();
-    reply_keys(session, &keys);
-    Ok(())
-}
-
-fn reply_keys(session: &mut ClientSession, keys: &[&[u8]]) {
-    session.reply(|writer| {
-        writer.array(keys.len());
-        keys.iter().for_each(|key| writer.bulk(key));
+    let mut keys = Vec::new();
+    let found = spec.each_key(command, |at, flags| {
+        keys.push((command.bytes(at), spec.key_flags.map_or(flags, |of| of(command))));
     });
-}
-
-/// For `COMMAND GETKEYS ONCE ...`, the equivalent request about the command that ONCE (exactly-once execution) wraps,
-/// which has the same keys.
-fn inner_request(args: &Args) -> Option<Args> {
-    if !args.is(2, "once") {
-        return None;
+    match found {
+        Some(()) if !keys.is_empty() => Ok(keys),
+        _ if spec.has_flag("no_mandatory_keys") => Ok(Vec::new()),
+        _ => Err(Failure::Fixed("ERR Invalid arguments specified for command")),
     }
-    // The command's index in `COMMAND GETKEYS ONCE session seq [ACK lowest] command ...`.
-    let command = if args.is(5, "ack") { 7 } else { 5 };
-    // The two words before the command take the place of COMMAND GETKEYS.
-    (command < args.len()).then(|| args.tail(command - 2))
 }
 
 /// COMMAND HELP
@@ -328,6 +332,10 @@ fn help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>)
                 "Return documentation of commands, by default all.",
             ),
             ("GETKEYS <full-command>", "Return the keys from a full command."),
+            (
+                "GETKEYSANDFLAGS <full-command>",
+                "Return the keys from a full command, and what it does to each.",
+            ),
         ],
     );
     Ok(())

@@ -1,4 +1,4 @@
-//! INFO, TIME and DEBUG.
+//! INFO, and the small commands about the server: TIME, LASTSAVE, MODULE and DEBUG.
 
 mod keyspace;
 
@@ -9,6 +9,7 @@ use std::sync::LazyLock;
 use quorate_proto::RedisVersion;
 use quorate_store::RouteMode;
 
+use super::memory::Usage;
 use crate::command_stats::{self, Counter};
 use crate::commands::{Handler, commands, table};
 use crate::connection::{ClientContext, ClientSession};
@@ -30,6 +31,27 @@ commands! {
         arity: -1, flags: "loading stale", acl: "dangerous",
         tips: "nondeterministic_output request_policy:all_shards response_policy:special", alone: true,
         since: "1.0.0", complexity: "O(S), S being the number of shards, with the keyspace section; otherwise O(1)",
+    }
+
+    /// Return the time up to which all changes are on disk, which is always the present
+    "lastsave" => last_save {
+        arity: 1, flags: "loading stale fast", acl: "admin dangerous", tips: "nondeterministic_output",
+        since: "1.0.0", complexity: "O(1)",
+    }
+
+    /// A container for module commands
+    "module" {
+        arity: -2, since: "4.0.0", complexity: "Depends on subcommand.",
+    }
+
+    /// Show helpful text about the different subcommands
+    "module|help" => module_help {
+        arity: 2, flags: "loading stale", since: "5.0.0", complexity: "O(1)",
+    }
+
+    /// List the loaded modules, of which there are none
+    "module|list" => modules {
+        arity: 2, flags: "admin noscript", tips: "nondeterministic_output_order", since: "4.0.0", complexity: "O(1)",
     }
 
     /// Return the current server time
@@ -101,16 +123,6 @@ fn info(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -
     Ok(())
 }
 
-/// The text of an INFO that is queued in a transaction. It lacks the keyspace section, which only the shards know.
-/// `None` if the command was postponed.
-pub(crate) fn for_transaction(
-    session: &mut ClientSession,
-    args: &Args,
-    ctx: &ClientContext<'_>,
-) -> Option<String> {
-    sections(session, args, ctx).map(|(text, _)| text)
-}
-
 /// The text of INFO, and the offset at which the key counts are to be inserted. `None` if the command was postponed
 /// until the other workers' counters arrive.
 fn sections(
@@ -131,7 +143,7 @@ fn sections(
     let mut keyspace_at = None;
     for (name, section) in SECTIONS {
         let is_given = names(name) || all || default && !NOT_BY_DEFAULT.contains(&name);
-        if !is_given || name == KEYSPACE && session.transaction.is_some() {
+        if !is_given {
             continue;
         }
         if !lines.0.is_empty() {
@@ -184,21 +196,26 @@ fn clients(lines: &mut Lines, _session: &ClientSession, ctx: &ClientContext<'_>)
 }
 
 fn memory(lines: &mut Lines, _session: &ClientSession, ctx: &ClientContext<'_>) {
-    let bytes = ctx.node.stats.memory_bytes;
-    lines.add_bytes("used_memory", bytes);
-    lines.add_bytes("used_memory_rss", bytes);
-    lines.add_bytes("used_memory_peak", ctx.node.system.peak_memory_bytes().max(bytes));
+    let usage = Usage::of(ctx.node);
+    lines.add_bytes("used_memory", usage.bytes);
+    lines.add_bytes("used_memory_rss", usage.bytes);
+    lines.add_bytes("used_memory_peak", usage.peak_bytes);
+    lines.add(
+        "used_memory_peak_perc",
+        format_args!("{:.2}%", usage.percent_of_peak()),
+    );
     lines.add_bytes("total_system_memory", ctx.node.system.total_memory_bytes());
     lines.add_bytes("maxmemory", 0);
     lines.add("maxmemory_policy", "noeviction");
 }
 
 /// Every acknowledged write is in the log on disk, and nothing is saved in the background.
-fn persistence(lines: &mut Lines, _session: &ClientSession, _ctx: &ClientContext<'_>) {
+fn persistence(lines: &mut Lines, _session: &ClientSession, ctx: &ClientContext<'_>) {
     lines.add("loading", 0);
     lines.add("async_loading", 0);
     lines.add("rdb_changes_since_last_save", 0);
     lines.add("rdb_bgsave_in_progress", 0);
+    lines.add("rdb_last_save_time", ctx.wall_ms / 1000);
     lines.add("rdb_last_bgsave_status", "ok");
     lines.add("aof_enabled", 1);
     lines.add("aof_rewrite_in_progress", 0);
@@ -314,6 +331,27 @@ fn time(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) 
         writer.bulk_int(wall_ms / 1000);
         writer.bulk_int(wall_ms % 1000 * 1000);
     });
+    Ok(())
+}
+
+/// LASTSAVE. A write is on disk before it is acknowledged.
+fn last_save(session: &mut ClientSession, _: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    session.reply(|writer| writer.int((ctx.wall_ms / 1000).cast_signed()));
+    Ok(())
+}
+
+/// MODULE LIST
+fn modules(session: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
+    session.reply(|writer| writer.array(0));
+    Ok(())
+}
+
+/// MODULE HELP
+fn module_help(session: &mut ClientSession, _: &Args, _: &mut ClientContext<'_>) -> Handled {
+    session.reply_help(
+        "MODULE",
+        &[("LIST", "Return an empty list: Quorate cannot load modules.")],
+    );
     Ok(())
 }
 
