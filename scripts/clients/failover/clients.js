@@ -5,19 +5,21 @@ const { setTimeout: sleep } = require("node:timers/promises");
 const kind = process.argv[2];
 const name = "mymaster";
 const password = process.env.PASSWORD;
-const tls = { ca: readFileSync(process.env.CA) };
+const tls = { ca: readFileSync(process.env.SSL_CERT_FILE) };
 const sentinels = process.env.PORTS.split(" ").map((port) => ({ host: "127.0.0.1", port: Number(port) }));
-const report = (error) => console.error(String(error));
+const report = (error) => console.error(`${kind}: ${error}`);
 
 function connect() {
   if (kind === "ioredis") {
     const Redis = require("ioredis");
     const locks = { password, sentinelPassword: password, tls, sentinelTLS: tls, enableTLSForSentinelMode: true };
-    return new Redis({ name, sentinels, db: 1, ...locks }).on("error", report);
+    // Without the failover detector, ioredis does not listen to the Sentinels and stays with a master that hangs.
+    return new Redis({ name, sentinels, db: 1, failoverDetector: true, ...locks }).on("error", report);
   }
   const locks = { password, socket: { tls: true, ...tls } };
   const options = { name, sentinelRootNodes: sentinels, sentinelClientOptions: locks, nodeClientOptions: { database: 1, ...locks } };
-  return require("redis").createSentinel(options).on("error", report).connect();
+  // Without scans, node-redis relies on the messages of one Sentinel, which may hang together with the master.
+  return require("redis").createSentinel({ ...options, scanInterval: 1000 }).on("error", report).connect();
 }
 
 async function main() {
@@ -26,11 +28,12 @@ async function main() {
     try {
       const sent = Date.now() / 1000;
       await client.incr(kind);
-      console.log(Date.now() / 1000, sent, /tcp_port:(\d+)/.exec(await client.info("server"))[1]);
+      console.log("event", kind, "write", Date.now() / 1000, sent, /tcp_port:(\d+)/.exec(await client.info("server"))[1]);
     } catch (error) {
+      console.log("event", kind, "error", Date.now() / 1000, 0, 0);
       report(error);
     }
-    await sleep(50);
+    await sleep(100);
   }
 }
 

@@ -1,4 +1,4 @@
-"""`clients.py KIND` writes for ever, and prints for each write its end, its beginning and the port of its node."""
+"""`clients.py NAME` writes for ever, and prints each write as failover-check expects."""
 
 import os
 import ssl
@@ -14,11 +14,13 @@ from kombu.exceptions import OperationalError  # type: ignore[import-untyped]
 
 PORTS = [int(port) for port in os.environ["PORTS"].split()]
 PASSWORD = os.environ["PASSWORD"]
-TLS = {"ssl_ca_certs": os.environ["CA"], "ssl_cert_reqs": ssl.CERT_REQUIRED}
+TLS = {"ssl_ca_certs": os.environ["SSL_CERT_FILE"], "ssl_cert_reqs": ssl.CERT_REQUIRED}
 LOGIN: dict[str, Any] = {"password": PASSWORD, "ssl": True, **TLS}
 
 app = Celery(broker=";".join(f"sentinel://:{PASSWORD}@127.0.0.1:{port}/2" for port in PORTS))
-app.conf.broker_transport_options = {"master_name": "mymaster", "sentinel_kwargs": LOGIN}
+# With these, the producer and the worker leave a master that hangs.
+TIMEOUTS = {"socket_timeout": 6, "health_check_interval": 5}
+app.conf.broker_transport_options = {"master_name": "mymaster", "sentinel_kwargs": LOGIN, **TIMEOUTS}
 app.conf.broker_use_ssl = TLS
 app.conf.worker_redirect_stdouts = False
 
@@ -26,7 +28,7 @@ app.conf.worker_redirect_stdouts = False
 @app.task(name="note")
 def note(sent: float) -> None:
     """Celery's worker prints the line, without a port. The time of sending shows that the producer goes on too."""
-    print(time.time(), sent, 0, flush=True)
+    print("event Celery write", time.time(), sent, 0, flush=True)
 
 
 def repeat(step: Callable[[], object]) -> None:
@@ -34,34 +36,35 @@ def repeat(step: Callable[[], object]) -> None:
         try:
             step()
         except (redis.RedisError, OperationalError) as error:
-            print(repr(error), file=sys.stderr, flush=True)
-        time.sleep(0.05)
+            print("event", sys.argv[1], "error", time.time(), 0, 0, flush=True)
+            print(f"{sys.argv[1]}: {error!r}", file=sys.stderr, flush=True)
+        time.sleep(0.1)
 
 
 def write(client: Any) -> None:
     sent = time.time()
     client.incr(sys.argv[1])
-    print(time.time(), sent, client.info("server")["tcp_port"], flush=True)
+    print("event", sys.argv[1], "write", time.time(), sent, client.info("server")["tcp_port"], flush=True)
 
 
-def reach_first_node(client: Any) -> None:
+def reach_master(client: Any) -> None:
     while True:
         with suppress(redis.RedisError):
-            if client.info("server")["tcp_port"] == PORTS[0]:
+            if client.info("server")["tcp_port"] == int(os.environ["MASTER"]):
                 return
         client.connection_pool.disconnect()
 
 
 def main() -> None:
-    if sys.argv[1] == "celery":
+    if sys.argv[1] == "Celery":
         repeat(lambda: note.delay(time.time()))
     client: Any
-    if sys.argv[1] == "sentinel":
+    if sys.argv[1] == "redis-py":
         sentinel = redis.Sentinel([("127.0.0.1", port) for port in PORTS], sentinel_kwargs=LOGIN)
         client = sentinel.master_for("mymaster", db=1, **LOGIN)
     else:
         client = redis.Redis("127.0.0.1", int(os.environ["BALANCER"]), db=1, **LOGIN)
-        reach_first_node(client)
+        reach_master(client)
     repeat(lambda: write(client))
 
 

@@ -1,0 +1,110 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// checkGoRedis tries pipelines, scans, optimistic transactions, scripts, queues, streams and messages.
+func checkGoRedis(address, otherAddress string) {
+	one := redis.NewClient(&redis.Options{Addr: address})
+	other := redis.NewClient(&redis.Options{Addr: otherAddress})
+
+	replies := must(one.Pipelined(ctx, func(pipeline redis.Pipeliner) error {
+		for number := range 500 {
+			pipeline.Set(ctx, fmt.Sprint("go-redis:many:", number), number, 0)
+		}
+		pipeline.Get(ctx, "go-redis:many:499")
+		return nil
+	}))
+	expect("a pipeline reads its own write", "499", replies[500].(*redis.StringCmd).Val())
+	found := map[string]bool{}
+	scan := other.Scan(ctx, 0, "go-redis:many:*", 0).Iterator()
+	for scan.Next(ctx) {
+		found[scan.Val()] = true
+	}
+	check(scan.Err())
+	expect("a scan finds all keys", 500, len(found))
+
+	check(one.MSet(ctx, "go-redis:ann", 40, "go-redis:bob", 0).Err())
+	var workers sync.WaitGroup
+	for _, client := range []*redis.Client{one, other} {
+		workers.Go(func() {
+			for range 20 {
+				transfer(client, "go-redis:ann", "go-redis:bob")
+			}
+		})
+	}
+	workers.Wait()
+	expect("transfers lose no update", []any{"0", "40"}, must(one.MGet(ctx, "go-redis:ann", "go-redis:bob").Result()))
+
+	script := redis.NewScript("return redis.call('INCRBY', KEYS[1], ARGV[1])")
+	expect("a script that is not loaded yet", 42, must(script.Run(ctx, other, []string{"go-redis:bob"}, 2).Int()))
+
+	popped := make(chan []string)
+	go func() { popped <- must(other.BLPop(ctx, patience, "go-redis:jobs").Result()) }()
+	check(one.RPush(ctx, "go-redis:jobs", "job").Err())
+	expect("a blocking pop", []string{"go-redis:jobs", "job"}, <-popped)
+
+	check(one.XGroupCreateMkStream(ctx, "go-redis:log", "group", "0").Err())
+	id := must(one.XAdd(ctx, &redis.XAddArgs{Stream: "go-redis:log", Values: []string{"k", "v"}}).Result())
+	unread := &redis.XReadGroupArgs{Group: "group", Consumer: "reader", Streams: []string{"go-redis:log", ">"}}
+	expect("a group reads an entry", id, must(other.XReadGroup(ctx, unread).Result())[0].Messages[0].ID)
+	expect("the entry is pending", 1, must(one.XInfoGroups(ctx, "go-redis:log").Result())[0].Pending)
+
+	subscription := other.Subscribe(ctx, "go-redis:news")
+	must(subscription.Receive(ctx))
+	check(one.Publish(ctx, "go-redis:news", "hello").Err())
+	expect("a message", "hello", next("a message", subscription.Channel()).Payload)
+}
+
+// transfer moves 1 between two keys, and tries again if another client has changed the first meanwhile.
+func transfer(client *redis.Client, from, to string) {
+	err := error(redis.TxFailedErr)
+	for errors.Is(err, redis.TxFailedErr) {
+		err = client.Watch(ctx, func(tx *redis.Tx) error {
+			balance := must(tx.Get(ctx, from).Int())
+			_, err := tx.TxPipelined(ctx, func(pipeline redis.Pipeliner) error {
+				pipeline.Set(ctx, from, balance-1, 0)
+				pipeline.Incr(ctx, to)
+				return nil
+			})
+			return err
+		}, from)
+	}
+	check(err)
+}
+
+func failOverGoRedis(t traffic, sentinels []string) {
+	options := redis.FailoverOptions{
+		MasterName: masterName, SentinelAddrs: sentinels, DB: database,
+		Password: password, SentinelPassword: password, TLSConfig: secure,
+	}
+	replicaOptions := options
+	replicaOptions.ReplicaOnly = true
+	master, replica := redis.NewFailoverClient(&options), redis.NewFailoverClient(&replicaOptions)
+
+	t.repeat("write", func(string) (string, error) {
+		if err := master.Incr(ctx, t.name).Err(); err != nil {
+			return "", err
+		}
+		return port(master.Info(ctx, "server").Result())
+	})
+	t.repeat("read", func(string) (string, error) {
+		if err := replica.Exists(ctx, t.name).Err(); err != nil {
+			return "", err
+		}
+		return port(replica.Info(ctx, "server").Result())
+	})
+	t.repeat("publish", func(sent string) (string, error) {
+		return unknownPort, master.Publish(ctx, t.name, sent).Err()
+	})
+	go func() {
+		for message := range master.Subscribe(ctx, t.name).Channel() {
+			t.received(message.Payload)
+		}
+	}()
+}
