@@ -12,8 +12,11 @@ import (
 
 // checkRueidis tries automatic pipelining, commands on several keys, the client-side cache, messages and locks.
 func checkRueidis(address, otherAddress string) {
-	one := must(rueidis.NewClient(single(address)))
-	other := must(rueidis.NewClient(single(otherAddress)))
+	// rueidis takes a server that answers CLUSTER SLOTS for a cluster. There are two cures: this option for the first
+	// client, and for the other a node with --cluster-probes off.
+	forced := rueidis.ClientOption{InitAddress: []string{address}, ForceSingleClient: true}
+	defaults := rueidis.ClientOption{InitAddress: []string{otherAddress}}
+	one, other := must(rueidis.NewClient(forced)), must(rueidis.NewClient(defaults))
 
 	var workers sync.WaitGroup
 	for range 16 {
@@ -49,9 +52,9 @@ func checkRueidis(address, otherAddress string) {
 	check(one.Do(ctx, one.B().Publish().Channel("rueidis:news").Message("hello").Build()).Error())
 	expect("a message", "hello", next("a message", messages))
 
-	guarded := func(address string) {
+	guarded := func(options rueidis.ClientOption) {
 		// The default of 20 ms for each of the lock's scripts is too little for a write to disks under load.
-		locker := must(rueidislock.NewLocker(rueidislock.LockerOption{ClientOption: single(address), TryNextAfter: time.Second}))
+		locker := must(rueidislock.NewLocker(rueidislock.LockerOption{ClientOption: options, TryNextAfter: time.Second}))
 		defer locker.Close()
 		for range 10 {
 			_, unlock, err := locker.WithContext(ctx, "lock")
@@ -61,14 +64,10 @@ func checkRueidis(address, otherAddress string) {
 			unlock()
 		}
 	}
-	workers.Go(func() { guarded(address) })
-	workers.Go(func() { guarded(otherAddress) })
+	workers.Go(func() { guarded(forced) })
+	workers.Go(func() { guarded(defaults) })
 	workers.Wait()
 	expect("a lock loses no update", 420, must(one.Do(ctx, one.B().Get().Key("rueidis:count").Build()).AsInt64()))
-}
-
-func single(address string) rueidis.ClientOption {
-	return rueidis.ClientOption{InitAddress: []string{address}, ForceSingleClient: true}
 }
 
 func failOverRueidis(t traffic, sentinels []string) {
