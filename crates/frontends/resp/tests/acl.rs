@@ -292,10 +292,6 @@ fn random_rules_judge_random_commands_as_in_redis() {
                 0 => pick(&mut random, SHAPED).to_owned(),
                 _ => pick(&mut random, &ours).replace('|', ",") + &",K".repeat(random.below(5)),
             };
-            // Redis does not check the permission for this key.
-            if shape == "pfmerge,K" {
-                continue;
-            }
             let words = shape.split(',').map(|word| {
                 if word == "K" {
                     pick(&mut random, "a1 a2 b1 c d2")

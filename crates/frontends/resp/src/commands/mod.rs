@@ -13,7 +13,7 @@
 //! | `once` | exactly-once writes |
 //! | `ordered` | RAW and TXN, on the ordered key spaces |
 //! | `client` | CLIENT, HELLO, AUTH, SELECT, PING |
-//! | `server` | INFO, CONFIG, COMMAND, ACL |
+//! | `server` | INFO, CONFIG, COMMAND, ACL, MEMORY |
 //! | `cluster` | CLUSTER and SENTINEL: how clients discover nodes |
 //! | `diagnosis` | SLOWLOG, LATENCY, MONITOR |
 //! | `admin` | QUORATE: placement, backups, recovery |

@@ -224,8 +224,8 @@ fn list(session: &mut ClientSession, args: &Args, _ctx: &mut ClientContext<'_>) 
     Ok(())
 }
 
-/// Describes the connection for CLIENT LIST and INFO: the fields of Redis 7.4, in their order.
-/// `args` is the command that the connection is executing.
+/// Describes the connection for CLIENT LIST and INFO: the fields of Redis 7.4, in their order. `args` is the command that
+/// the connection is executing.
 pub(crate) fn describe(session: &ClientSession, args: Option<&Args>, ctx: &ClientContext<'_>) -> String {
     let age_s = ctx.wall_ms.saturating_sub(session.identity.created_ms) / 1000;
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();

@@ -81,7 +81,7 @@ fn settings(ctx: &ClientContext<'_>) -> Vec<(&'static str, String)> {
             },
         ),
         ("dir", String::new()),
-        // Up to these sizes, OBJECT ENCODING and the order of elements are those of Redis's compact encodings.
+        // Up to these sizes, OBJECT ENCODING names Redis's compact encodings.
         ("hash-max-listpack-entries", "512".into()),
         ("hash-max-listpack-value", "64".into()),
         ("set-max-intset-entries", "512".into()),
