@@ -11,13 +11,18 @@ use crate::resp::{self, Reply};
 use crate::{Command, Error};
 
 /// Commands that are refused in a transaction: they would end it early, or change the state of the shared connection.
-const NOT_QUEUED: [&str; 9] = [
+const NOT_QUEUED: [&str; 14] = [
+    "AUTH",
+    "CLIENT",
     "DISCARD",
     "EXEC",
+    "HELLO",
     "IFUNCHANGED",
     "MULTI",
     "ONCE",
     "QUIT",
+    "READONLY",
+    "READWRITE",
     "RESET",
     "SELECT",
     "WATCH",
