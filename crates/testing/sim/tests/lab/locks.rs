@@ -144,7 +144,7 @@ fn deadlock(seed: u64) -> Result<(), Violation> {
     for (waiting, rounds) in [(0..2, 3), (1..3, 30)] {
         for _ in 0..rounds {
             let victims = round(world, &mut waiters[waiting.clone()])?;
-            assert_eq!(victims, [], "a reported deadlock is real");
+            assert!(victims.is_empty(), "a reported deadlock is real");
         }
     }
     round(world, &mut waiters)?;
