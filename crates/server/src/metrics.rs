@@ -43,6 +43,7 @@ pub fn prometheus(shared: &Shared) -> String {
     );
     out.process(shared);
     out.grpc(&shared.grpc);
+    out.coprocessor(&shared.grpc.memory.coprocessor);
     if let Some(status) = shared.status() {
         out.value(
             "quorate_node_store_id",
@@ -159,6 +160,23 @@ impl Exposition {
                 histogram,
             );
         }
+    }
+
+    fn coprocessor(&mut self, pool: &quorate_grpc::Pool) {
+        self.value(
+            "quorate_coprocessor_rows_total",
+            "Rows and index entries read for SQL statements.",
+            pool.rows() as f64,
+        );
+        self.value(
+            "quorate_coprocessor_memory_bytes",
+            "Memory for plans, groups, top rows and statistics, of SQL requests that need over 64 KiB.",
+            pool.memory_bytes() as f64,
+        );
+        let errors = pool
+            .errors()
+            .map(|(cause, count)| (format!("{{cause=\"{cause}\"}}"), count as f64));
+        self.family("quorate_coprocessor_errors_total", "SQL requests that failed: by an SQL error, a malformed request, malformed data, a limit, or a lack of memory (busy).", errors);
     }
 
     fn durations(&mut self, status: &NodeStatus) {

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::Status;
 
+use crate::coprocessor::Pool;
 use crate::temp_file::{Disk, DiskUsage};
 
 const NODE_BYTES_MAX: usize = 256 << 20;
@@ -24,6 +25,8 @@ const LONG_ANSWERS_MAX: usize = 2;
 /// The memory for the messages of all connections of a node.
 #[derive(Debug)]
 pub struct Memory {
+    /// The memory and the threads for evaluating SQL.
+    pub coprocessor: Pool,
     used: AtomicUsize,
     long_answers: Semaphore,
     disk: OnceLock<Disk>,
@@ -52,6 +55,7 @@ impl Memory {
 impl Default for Memory {
     fn default() -> Self {
         Self {
+            coprocessor: Pool::default(),
             used: AtomicUsize::new(0),
             long_answers: Semaphore::new(LONG_ANSWERS_MAX),
             disk: OnceLock::new(),
@@ -119,6 +123,10 @@ impl Budget {
     /// The connection's temporary files, and the node's.
     pub(crate) fn disk_usage(&self) -> [&DiskUsage; 2] {
         [&self.disk_usage, &self.node.disk_usage]
+    }
+
+    pub(crate) fn coprocessor(&self) -> &Pool {
+        &self.node.coprocessor
     }
 
     /// Waits for a permit to make a call with a long answer.

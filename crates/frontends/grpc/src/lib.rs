@@ -11,6 +11,7 @@
 //! | `methods`, `fields` | the table of calls; the table of their fields, which every request is checked against |
 //! | `raw`, `txn`, `scan`, `pessimistic`, `tinykv` | calls on keys |
 //! | `delete_range`, `split` | calls that delete a range, with their audit lines; calls that split regions |
+//! | `coprocessor` | evaluates TinySQL's queries, on threads of their own |
 //! | `batch` | many calls on keys in one stream |
 //! | `scheduler`, `timestamps`, `health` | the placement driver (PD), its timestamp oracle, and health checks |
 //! | `safe_point`, `etcd` | PD's calls on garbage collection; what clients need of the etcd in PD |
@@ -24,6 +25,7 @@ mod batch;
 mod budget;
 mod codec;
 mod connection;
+mod coprocessor;
 mod delete_range;
 mod errors;
 mod etcd;
@@ -53,6 +55,7 @@ mod txn;
 
 pub use budget::Memory;
 pub use connection::{Socket, serve};
+pub use coprocessor::Pool;
 pub use map::{Map, Reach};
 pub use session::{Node, Pending, Unknown};
 pub use temp_file::Disk;

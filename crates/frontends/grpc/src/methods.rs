@@ -11,7 +11,10 @@ use crate::fields::{Checked, Fields};
 use crate::reply::Reply;
 use crate::session::{Pending, Session, Unknown};
 use crate::timer::{Ending, Timer};
-use crate::{delete_range, etcd, health, pessimistic, raw, safe_point, scan, scheduler, split, tinykv, txn};
+use crate::{
+    coprocessor, delete_range, etcd, health, pessimistic, raw, safe_point, scan, scheduler, split, tinykv,
+    txn,
+};
 
 pub(crate) enum Route {
     Unary(&'static Method),
@@ -79,6 +82,7 @@ static TINYKV: &[Method] = methods! {
     RawScan, 0, Text, tinykv::raw_scan;
     KvPrewrite, 0, Keys, tinykv::prewrite;
     KvCheckTxnStatus, 0, Status, tinykv::check_status;
+    Coprocessor, 0, Coprocessor, coprocessor::call;
 };
 
 static TIKV: &[Method] = methods! {

@@ -57,6 +57,12 @@ fn a_certificate_names_the_user_whose_rules_hold() {
 }
 
 #[test]
+#[ignore = "needs grpcio-tools, redis-py"]
+fn the_coprocessor_evaluates_plans_on_a_regions_rows() {
+    with_nodes("coprocessor_calls.py", &[]);
+}
+
+#[test]
 #[ignore = "needs tikv-client, grpcio-tools, redis-py"]
 fn tikvs_python_client_keeps_a_bank_through_faults() {
     with_nodes("bank.py", &["1"]);

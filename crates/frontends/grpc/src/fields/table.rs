@@ -5,7 +5,7 @@
 
 use super::Verdict::{ClusterId, Harmless, Nested, Numbers, Only, Refused, Served};
 use super::{Checked, Fields, Row, Verdict};
-use crate::messages::{etcdserverpb, health, kvrpcpb, meta_storagepb, metapb, pdpb, tinykvpb};
+use crate::messages::{coprocessor, etcdserverpb, health, kvrpcpb, meta_storagepb, metapb, pdpb, tinykvpb};
 
 macro_rules! table {
     ($($package:ident.$message:ident { $($($number:literal $name:ident),+: $verdict:expr;)* })*) => {
@@ -139,6 +139,12 @@ table! {
         100 is_txn_file: TXN_FILE;
     }
     kvrpcpb.CleanupRequest { 1 context: CONTEXT; 2 key, 3 start_version, 4 current_ts: Served; }
+    coprocessor.KeyRange { 1 start, 2 end: Served; }
+    coprocessor.Request {
+        1 context: CONTEXT;
+        2 tp, 3 data, 7 start_ts: Served;
+        4 ranges: Nested(coprocessor::KeyRange::FIELDS);
+    }
     kvrpcpb.TxnInfo { 1 txn, 2 status: Served; 100 is_txn_file: TXN_FILE; }
     kvrpcpb.ResolveLockRequest {
         1 context: CONTEXT;

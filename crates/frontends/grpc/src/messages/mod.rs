@@ -6,6 +6,7 @@
     reason = "the protocol names them"
 )]
 
+pub(crate) mod coprocessor;
 pub(crate) mod errorpb;
 pub(crate) mod etcdserverpb;
 pub(crate) mod health;
