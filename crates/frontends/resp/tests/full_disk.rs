@@ -12,7 +12,7 @@ fn frees(line: &str) -> bool {
         .split([' ', '|'])
         .map(|word| word.to_owned().into())
         .collect();
-    correct(&mut words, quorate_proto::CLUSTER_VERSION_MAX);
+    correct(&mut words, CLUSTER_VERSION_MAX);
     frees_space(&[words], 5_000)
 }
 
@@ -29,7 +29,7 @@ fn function_frees(subcommand: &str) -> bool {
 
 #[test]
 fn what_redis_takes_without_memory_frees_space_or_is_known_to_write_rows() {
-    let write_rows = "getex hgetex hpersist move persist rename renamenx smove swapdb xautoclaim xclaim xgroup|setid xreadgroup";
+    let write_rows = "getex hgetex hpersist move persist rename renamenx smove swapdb xautoclaim xcfgset xclaim xgroup|setid xnack xreadgroup";
     let (mut node, mut store) = (Harness::new(view(&[0]), 1), FakeStore::new(Vec::new()));
     let mut refused = Vec::new();
     let names = node.ask(&mut store, "COMMAND LIST");

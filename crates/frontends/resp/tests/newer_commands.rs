@@ -36,6 +36,19 @@ const CASES: &[(&str, &str, &str)] = &[
     ("SET k 1", "DIGEST k", "$16\r\n65cd25028f98f158\r\n"),
 ];
 
+/// The same for what came with version 13.
+const LATER_CASES: &[(&str, &str, &str)] = &[
+    ("PING", "MSETEX 1 k 1 EX 9", ":1\r\n"),
+    ("SET k 1", "INCREX k BYINT 2", "*2\r\n:3\r\n:2\r\n"),
+    ("SET k 1", "BITOP ONE k k", ":1\r\n"),
+    ("ZADD k 5 a", "ZUNIONSTORE k 1 k AGGREGATE COUNT", ":1\r\n"),
+    ("XADD k 1 a 1", "XCFGSET k IDMP-MAXSIZE 5", "+OK\r\n"),
+    ("PING", "XADD k NOMKSTREAM IDMP p m * f v", "$-1\r\n"),
+    (GROUP, "XNACK k g FAIL IDS 1 1", ":0\r\n"),
+    (GROUP, "XREADGROUP GROUP g c CLAIM 0 STREAMS k >", "*-1\r\n"),
+];
+const GROUP: &str = "XGROUP CREATE k g 0 MKSTREAM";
+
 const REFUSAL: &str = "needs version 8 of the cluster; upgrade all nodes\r\n";
 
 fn connect() -> (Harness, FakeStore) {
@@ -77,20 +90,27 @@ fn a_new_node_that_expects_the_newest_version_says_loading_to_what_the_first_one
 
 #[test]
 fn they_reach_no_shard_until_the_cluster_has_switched() {
-    for (before, command, expected) in CASES {
+    check_switch(8, CASES);
+    check_switch(13, LATER_CASES);
+}
+
+fn check_switch(version: u16, cases: &[(&str, &str, &str)]) {
+    let refusal = format!("needs version {version} of the cluster; upgrade all nodes\r\n");
+    for (before, command, expected) in cases {
         for database in [0, 1] {
             for (lines, begin) in [
                 ((*command).to_owned(), ""),
                 (format!("MULTI\r\n{command}\r\nEXEC"), "+OK\r\n+QUEUED\r\n*1\r\n"),
             ] {
                 let (mut client, mut store) = connect();
+                client.view.cluster_version = version - 1;
                 client.ask(&mut store, &format!("SELECT {database}\r\n{before}"));
                 client.line(&lines);
                 assert!(client.take().is_empty(), "{lines}");
                 let reply = client.output();
-                assert!(reply.contains(REFUSAL), "{lines}: {reply}");
+                assert!(reply.contains(&refusal), "{lines}: {reply}");
                 assert_eq!(reply.contains("EXECABORT"), !begin.is_empty(), "{lines}");
-                client.view.cluster_version = 8;
+                client.view.cluster_version = version;
                 assert_eq!(
                     client.ask(&mut store, &lines),
                     format!("{begin}{expected}"),

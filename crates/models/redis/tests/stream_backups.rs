@@ -6,7 +6,10 @@ use bytes::Bytes;
 use quorate_model_redis::backup::{self, Cursor};
 use quorate_model_redis::commands::{self, dump};
 use quorate_model_redis::{Generations, Keys, ReadTime, Space, Txn, feature_of_pair};
-use quorate_proto::{Answer, CommandError, Content, Feature, Op, Record, ReplyWriter, Token};
+use quorate_proto::{
+    Answer, CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Command, CommandError, Content, Feature, Op, Record,
+    ReplyWriter, Token,
+};
 use quorate_storage::engine::{EngineError, Pairs, View};
 
 const SPACE: Space = Space(0);
@@ -51,10 +54,15 @@ impl Shard {
         reply.finish().tokens().collect()
     }
 
+    /// Runs the first revision of a command.
     fn run(&mut self, line: &str) -> Vec<Token> {
-        let reply = self.ask(&Vec::from_iter(
-            line.split(' ').map(|word| word.to_owned().into()),
-        ));
+        self.run_in(CLUSTER_VERSION_MIN, line)
+    }
+
+    fn run_in(&mut self, cluster_version: u16, line: &str) -> Vec<Token> {
+        let mut args = Vec::from_iter(line.split(' ').map(|word| word.to_owned().into()));
+        commands::correct(&mut args, cluster_version);
+        let reply = self.ask(&args);
         assert!(!matches!(reply[0], Token::Error(_)), "{line}: {reply:?}");
         reply
     }
@@ -124,6 +132,56 @@ fn a_backup_has_all_of_a_stream() {
         to.0.iter()
             .filter(|(key, value)| feature_of_pair(key, value) == Some(Feature::Queues));
     assert_eq!(heads.count(), 3);
+}
+
+/// A shard whose stream has all that Redis 8 has added.
+fn with_newer_state() -> Shard {
+    let mut shard = Shard::default();
+    let mut run = |line: &str| shard.run_in(CLUSTER_VERSION_MAX, line);
+    run("xgroup create s g 0 mkstream");
+    run("xcfgset s idmp-maxsize 600");
+    for number in 0..1500 {
+        run(&format!("xadd s idmp p{} m{number} * f v", number % 2));
+    }
+    run("xgroup createconsumer s g idle");
+    run("xreadgroup group g a count 9 claim 5 streams s >");
+    run("xnack s g fail ids 2 1000-7 1000-3");
+    shard
+}
+
+#[test]
+fn a_backup_has_active_times_released_entries_and_the_messages_of_producers() {
+    let (mut from, mut to) = (with_newer_state(), Shard::default());
+    for page in from.pages() {
+        assert!(matches!(to.load(&page), Answer::Int(1..)));
+    }
+    assert!(to.pages() == from.pages());
+    for line in [
+        "xadd s idmp p1 m1499 * f v",
+        "xadd s idmp p0 m0 * f v",
+        "xreadgroup group g b count 3 claim 5 streams s >",
+        "xinfo stream s full count 0",
+    ] {
+        let [ours, theirs] = [&mut to, &mut from].map(|shard| shard.run_in(CLUSTER_VERSION_MAX, line));
+        assert!(ours == theirs, "{line}");
+    }
+}
+
+#[test]
+fn newer_pieces_that_an_older_release_has_logged_are_refused_as_by_its_replicas() {
+    let load = Op::Load {
+        slot: 0,
+        records: with_newer_state().pages().remove(0),
+    };
+    assert_eq!(load.feature(), Some(Feature::Redis8Behavior));
+    let mut entry = Command::new(1000, None, load).encode_to_bytes().to_vec();
+    entry[0] = Feature::Queues.since() as u8;
+    let Op::Load { records, .. } = Command::decode(&entry.into()).unwrap().op else {
+        panic!("another operation")
+    };
+    let mut shard = Shard::default();
+    assert_eq!(shard.load(&records), Answer::Error(CommandError::BadRecords));
+    assert!(shard.0.is_empty());
 }
 
 #[test]

@@ -8,15 +8,19 @@ const SHAPES: &str = "
     set K V ?nx|xx ?get ?keepttl|exat,AT; setnx|getset|append K V; get|getdel|strlen|incr|decr K; incrby|decrby K N
     getex K ?persist|exat,AT; getrange|substr K N N; setrange K C V; mget K K; mset|msetnx K V K V
     incrbyfloat FLOAT 1|-2|0.25; setex|psetex {k}timed 900000000|0 V; lcs K K ?len|idx ?minmatchlen,C ?withmatchlen
-    setbit K C 0|1; getbit K C; bitcount K ?N,N|N,N,bit|N,N,byte; bitpos K 0|1 ?N|N,N|N,N,bit; bitop and|or|xor|not K K ?K
+    msetex 2 K V K V ?nx|xx ?keepttl|exat,AT; increx K ?byint,N ?lbound,N ?ubound,N ?exat,AT|persist; digest K
+    delex K ?ifeq,V|ifne,V
+    setbit K C 0|1; getbit K C; bitcount K ?N,N|N,N,bit|N,N,byte; bitpos K 0|1 ?N|N,N|N,N,bit; bitop and|or|xor|not|diff|diff1|andor|one K K ?K
     bitfield K ?overflow,sat|overflow,fail get,u8,C|set,i5,C,N|incrby,u4,C,N; bitfield_ro K get i7 C
     pfadd SKETCH ?*M; pfcount SKETCH ?SKETCH; pfmerge SKETCH SKETCH
     del|unlink|exists|touch K ?K; type|persist|ttl|pttl|expiretime|pexpiretime K; rename|renamenx K K; copy K K ?replace
-    expireat|pexpireat K AT|1 ?nx|xx|gt|lt; expire|pexpire K 0|-5 ?nx|xx|gt|lt; object nonsense K; restore K 0 V ?replace
+    expireat|pexpireat K AT|1 ?nx|xx|gt|lt; expire|pexpire K 0|-5 ?nx|xx|gt|lt; object nonsense K; restore|restore-asking K 0 V ?replace
     dump {k}none; sort K ?alpha ?desc ?get,# ?store,L; sort_ro K ?alpha ?limit,N,N; ping; echo V; unwatch
     keys *; dbsize; randomkey; scan 0 count 2 ?type,list|type,zset|match,*1; move K 1|2; swapdb 1 2
     hset|hmset H *M,V; hset|hsetnx H M V; hdel|hmget H *M; hget|hexists|hstrlen H M; hgetall|hkeys|hvals|hlen H
     hincrby H M N; hincrbyfloat H float 1|-2|0.25; hrandfield H ?N|N,withvalues; hscan H 0 count 40 ?match,1*
+    hgetdel|hpersist|httl|hpttl|hexpiretime|hpexpiretime H fields 2 M M; hexpire|hpexpire H 0 ?nx|xx|gt|lt fields 1 M
+    hexpireat|hpexpireat H 1 fields 1 M; hgetex H ?persist|exat,1 fields 1 M; hsetex H ?fnx|fxx ?keepttl fields 1 M V
     lpush|rpush L *V; lpush|rpush|lpushx|rpushx L V ?V; lpop|rpop L ?C; lmpop 2 L L left|right ?count,C; rpoplpush L L
     lmove L L left|right left|right; lset|lrem L N V; linsert L before|after V V; ltrim|lrange L N N; llen L; lindex L N
     lpos L V ?rank,N ?count,C ?maxlen,C; lrange L 0 -1
@@ -24,11 +28,11 @@ const SHAPES: &str = "
     sinter|sunion|sdiff S ?S ?S; sinterstore|sunionstore|sdiffstore S S ?S; sintercard 2 S S ?limit,C
     sscan S 0 count 40 ?match,1*
     zadd Z *F,M; zadd Z *F,M; zadd Z ?nx|xx ?gt|lt ?ch ?incr F M; zincrby Z F M; zrem|zmscore Z *M; zpopmin|zpopmax Z ?C
-    zmpop 2 Z Z min|max ?count,C; zscore|zrank|zrevrank Z M; zcard Z; zcount|zremrangebyscore Z B B; zremrangebyrank Z N N
+    zmpop 2 Z Z min|max ?count,C; zscore Z M; zrank|zrevrank Z M ?withscore; zcard Z; zcount|zremrangebyscore Z B B; zremrangebyrank Z N N
     zrange|zrevrange Z N N ?rev ?withscores; zrange Z B B byscore ?rev ?limit,N,N ?withscores
     zrangebyscore|zrevrangebyscore Z B B ?withscores ?limit,N,N; zrangestore Z Z N,N|B,B,byscore ?rev ?limit,C,N
     zrandmember Z ?N|N,withscores; zscan Z 0 count 40 ?match,1*; zintercard 2 Z Z|S ?limit,C
-    zunion|zinter|zdiff 2 Z Z|S ?weights,2,0.5 ?aggregate,min|aggregate,max|aggregate,sum ?withscores
+    zunion|zinter|zdiff 2 Z Z|S ?weights,2,0.5 ?aggregate,min|aggregate,max|aggregate,sum|aggregate,count ?withscores
     zunionstore|zinterstore|zdiffstore Z 2 Z|S Z ?weights,1,2 ?aggregate,min|aggregate,max
     zadd LEX *0,M; zrangebylex|zrevrangebylex LEX E E ?limit,N,N; zlexcount|zremrangebylex LEX E E
     zrange LEX E E bylex ?rev ?limit,C,N
@@ -40,9 +44,6 @@ const SHAPES: &str = "
 
 /// A list that no command changes.
 const OTHER_TYPE: &str = "{k}other";
-
-/// Commands that take an additional argument in later versions of Redis.
-const EXTENDED: [&str; 2] = ["zrank", "zrevrank"];
 
 pub(crate) struct Generator {
     pub(crate) rng: Rng,
@@ -104,7 +105,7 @@ impl Generator {
         // Sometimes there is an argument too many, too few or of the wrong kind.
         let at = rng.below(words.len() as u64) as usize;
         match rng.below(40) {
-            0 if !EXTENDED.contains(&words[0].as_str()) => words.push("{k}x".to_owned()),
+            0 => words.push("{k}x".to_owned()),
             1 => words.truncate(at.max(1)),
             2 | 3 if at > 1 && !words[at].starts_with('{') => words[at] = "x".to_owned(),
             _ => {}

@@ -18,7 +18,7 @@ commands! {
 
     /// Remove and get the first element in a list, or block until one is available
     "blpop" "key... timeout:float" => pop_element {
-        arity: -3, flags: "write noscript blocking", keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always,
+        arity: -3, flags: "write blocking", keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always,
         order: Plain,
         feature: Queues, since: "2.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",
@@ -26,7 +26,7 @@ commands! {
 
     /// Remove and get the last element in a list, or block until one is available
     "brpop" "key... timeout:float" => pop_element {
-        arity: -3, flags: "write noscript blocking", keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always,
+        arity: -3, flags: "write blocking", keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always,
         order: Plain,
         feature: Queues, since: "2.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",
@@ -34,14 +34,14 @@ commands! {
 
     /// Pop an element from a list, push it to another list and return it; or block until one is available
     "blmove" "source:key destination:key#1 wherefrom(LEFT | RIGHT) whereto(LEFT | RIGHT) timeout:float" => move_between {
-        arity: 6, flags: "write denyoom noscript blocking", keys: &[key(1, "RW access delete"), key(2, "RW insert")],
+        arity: 6, flags: "write denyoom blocking", keys: &[key(1, "RW access delete"), key(2, "RW insert")],
         order: Announces,
         feature: Queues, since: "6.2.0", complexity: "O(1)",
     }
 
     /// Pop an element from a list, push it to another list and return it; or block until one is available
     "brpoplpush" "source:key destination:key#1 timeout:float" => move_right_to_left {
-        arity: 4, flags: "write denyoom noscript blocking", keys: &[key(1, "RW access delete"), key(2, "RW insert")],
+        arity: 4, flags: "write denyoom blocking", keys: &[key(1, "RW access delete"), key(2, "RW insert")],
         order: Announces,
         feature: Queues, since: "2.2.0", complexity: "O(1)",
     }
@@ -56,7 +56,7 @@ commands! {
 
     /// Remove and return the member with the lowest score from one or more sorted sets, or block until one is available
     "bzpopmin" "key... timeout:float" => pop_member {
-        arity: -3, flags: "write noscript blocking fast", group: "sorted-set", acl: "sortedset",
+        arity: -3, flags: "write blocking fast", group: "sorted-set", acl: "sortedset",
         keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always, corrections: &[Corrections], order: Plain,
         feature: Queues, since: "5.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",
@@ -65,7 +65,7 @@ commands! {
     /// Remove and return the member with the highest score from one or more sorted sets, or block until one is
     /// available
     "bzpopmax" "key... timeout:float" => pop_member {
-        arity: -3, flags: "write noscript blocking fast", group: "sorted-set", acl: "sortedset",
+        arity: -3, flags: "write blocking fast", group: "sorted-set", acl: "sortedset",
         keys: &[key_range(1, -2, 1, "RW access delete")], frees: Always, corrections: &[Corrections], order: Plain,
         feature: Queues, since: "5.0.0",
         complexity: "O(N+M), N being the number of keys and M that of the elements returned",

@@ -26,7 +26,7 @@ commands! {
     }
 
     /// Merge N different HyperLogLogs into a single one.
-    "pfmerge" "destkey:key sourcekey:key#1..." => merge {
+    "pfmerge" "destkey:key [sourcekey:key#1...]" => merge {
         arity: -2, flags: "write denyoom", keys: &[key(1, "RW access insert"), keys_from(2, "RO access")], order: Plain,
         feature: Databases, since: "2.8.9", complexity: "O(N) to merge N HyperLogLogs, but with high constant times.",
     }

@@ -9,6 +9,7 @@ use super::{Args, Done, Failure, Function, Stop, Words, commands};
 use crate::key_stats;
 use crate::keys::Keys;
 use crate::ops::scan::scan_location;
+use crate::text::integer;
 
 commands! {
     for Function { is_inner: true, feature: CrossShard }
@@ -30,7 +31,7 @@ commands! {
 
     /// SCAN in a transaction or a script
     "scan" => scan {
-        arity: -2, reach: Some(|_| Reach::OwnDatabase),
+        arity: -2, corrections: &[Redis8Behavior], reach: Some(|_| Reach::OwnDatabase),
     }
 }
 
@@ -135,7 +136,13 @@ fn random_key(keys: &mut Keys<'_, '_>, _args: &Args<'_>, reply: &mut ReplyWriter
 }
 
 fn scan(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    let (next, found, _) = page(keys, &scan_options(args).map_err(Failure::new)?)?;
+    let parse = if keys.follows_redis_8() {
+        parse_cursor
+    } else {
+        parse_wrapping
+    };
+    let asked = options_after(parse(args.word(1)), args).map_err(Failure::new)?;
+    let (next, found, _) = page(keys, &asked)?;
     reply.array(2);
     reply.bulk(next.map_or(0, cursor).to_string().as_bytes());
     put_keys(reply, &found);
@@ -148,8 +155,12 @@ fn scan(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
 ///
 /// Returns the text of the error reply.
 pub fn scan_options(args: &dyn Words) -> Result<ScanIn, &'static str> {
+    options_after(parse_cursor(args.word(1)), args)
+}
+
+fn options_after(cursor: Option<u64>, args: &dyn Words) -> Result<ScanIn, &'static str> {
     const SYNTAX: &str = "ERR syntax error";
-    let from = position(parse_cursor(args.word(1)).ok_or("ERR invalid cursor")?);
+    let from = position(cursor.ok_or("ERR invalid cursor")?);
     let mut asked = ScanIn {
         from,
         limit: SCAN_COUNT,
@@ -172,9 +183,18 @@ pub fn scan_options(args: &dyn Words) -> Result<ScanIn, &'static str> {
     Ok(asked)
 }
 
-/// Parses a cursor as Redis does with C's `strtoul`: signs are allowed, and an empty text is 0.
+/// Parses a cursor as Redis does. It refuses a plain negative number, and reads anything else with C's `strtoull`.
 #[must_use]
 pub fn parse_cursor(text: &[u8]) -> Option<u64> {
+    let number = text.trim_ascii_start();
+    if number.is_empty() || integer::parse(text).is_some_and(i64::is_negative) {
+        return None;
+    }
+    parse_wrapping(number)
+}
+
+/// The cursor as revisions before Redis 8 parse it: signs are allowed, and an empty text is 0.
+fn parse_wrapping(text: &[u8]) -> Option<u64> {
     let (negative, digits) = match text {
         [b'-', digits @ ..] => (true, digits),
         [b'+', digits @ ..] => (false, digits),

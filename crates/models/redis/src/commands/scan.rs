@@ -9,6 +9,7 @@ use quorate_random::Rng;
 use quorate_storage::engine::EngineError;
 
 use super::limits::check_reply;
+use super::listing::parse_cursor;
 use super::{Args, Failure, Stop};
 use crate::collections::{Collection, Live};
 use crate::keys::Keys;
@@ -34,7 +35,7 @@ pub(super) fn page<T: Collection>(
     read: impl FnOnce(&Keys<'_, '_>, T, u64, usize) -> Result<Page, EngineError>,
     put: impl Fn(&Bytes, &mut ReplyWriter) -> usize,
 ) -> Result<(), Stop> {
-    let cursor = cursor(args, 2)?;
+    let cursor = cursor(keys, args.get(2)?).ok_or(Failure::new("ERR invalid cursor"))?;
     let opened = keys.open::<T>(args.get(1)?)?;
     if !opened.was_there() {
         // As in Redis, the options are not checked if the key is missing.
@@ -86,11 +87,12 @@ pub(super) fn page<T: Collection>(
     Ok(())
 }
 
-/// The cursor of a scan.
-pub(super) fn cursor(args: &Args<'_>, at: usize) -> Result<u64, Failure> {
-    let text = std::str::from_utf8(args.get(at)?).ok();
-    text.and_then(|text| text.parse().ok())
-        .ok_or(Failure::new("ERR invalid cursor"))
+fn cursor(keys: &Keys<'_, '_>, text: &[u8]) -> Option<u64> {
+    if keys.follows_redis_8() {
+        parse_cursor(text)
+    } else {
+        std::str::from_utf8(text).ok()?.parse().ok()
+    }
 }
 
 /// Parses the optional last argument `word` (WITHVALUES or WITHSCORES) of a random pick.

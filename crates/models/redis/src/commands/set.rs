@@ -44,7 +44,7 @@ commands! {
 
     /// Intersect multiple sets and store the resulting set in a key
     "sinterstore" "destination:key key#1..." => store_intersection {
-        arity: -3, flags: "write denyoom", keys: &[key(1, "RW update"), keys_from(2, "RO access")], order: Announces,
+        arity: -3, flags: "write denyoom", keys: &[key(1, "OW update"), keys_from(2, "RO access")], order: Announces,
         corrections: &[Redis8Behavior],
         feature: DataTypes, since: "1.0.0",
         complexity: "O(N*M) worst case where N is the cardinality of the smallest set and M is the number of sets",

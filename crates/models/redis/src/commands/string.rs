@@ -134,7 +134,7 @@ commands! {
     /// Set multiple keys to multiple values, only if none of the keys exist
     "msetnx" "key_value(key value)..." {
         arity: -3, flags: "write denyoom", keys: &[key_range(1, -1, 2, "OW insert")],
-        tips: "request_policy:multi_shard response_policy:agg_min", route: Short(set_many_if_absent), order: Plain,
+        route: Short(set_many_if_absent), order: Plain,
         ignores_strings: true,
         feature: DataTypes, since: "1.0.1", complexity: "O(N), N being the number of keys",
     }

@@ -228,7 +228,7 @@ fn many_elements_of_large_values_take_few_passes() {
         format!("sadd few {}", many(100, "#0")),
         format!("zadd z {}", many(5000, "# m#")),
         format!("rpush l {}", many(500, "#")),
-        many(5000, "xadd x 1#-1 f v;") + " xgroup create x g 0",
+        many(5000, "xadd x 1#-1 f v;") + " xgroup create x g 0; xgroup createconsumer x g c",
         many(20, "setrange t# 99000 x;") + " ping",
         many(20, &format!("hset wide# f {};", "v".repeat(5000))) + " ping",
     ];

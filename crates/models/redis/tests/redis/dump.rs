@@ -217,6 +217,10 @@ fn restoring_is_that_of_redis() {
         }
         beside.run(&args);
     }
+    let mut from_a_cluster = restore("{k}moved", sealed(STRING));
+    from_a_cluster[0] = "RESTORE-ASKING".into();
+    beside.run(&from_a_cluster);
+    look(&mut beside, "{k}moved");
     for form in old_forms() {
         beside.run(&command(&["del", "{k}old"]));
         beside.run(&restore("{k}old", sealed(&form)));

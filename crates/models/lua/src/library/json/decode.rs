@@ -1,6 +1,6 @@
 //! `cjson.decode`.
 
-use super::{Setting, Settings, expect_one_argument};
+use super::{ARRAY_MARK, Setting, Settings, expect_one_argument};
 use crate::budget::Buffer;
 use crate::raise::{Done, Raise, Returned};
 use crate::text::leading_number;
@@ -106,6 +106,11 @@ impl Decoder<'_> {
 
     fn array(&mut self, stack: &mut Stack<'_>, depth: usize) -> Done {
         let table = stack.push_table()?;
+        if self.settings.get(Setting::MarkArrays) == 1 {
+            let metatable = stack.push_table()?;
+            stack.set_field(metatable, ARRAY_MARK, |stack| stack.push_bool(true))?;
+            stack.set_metatable(table);
+        }
         let (mut next, mut index) = (self.first(b']')?, 1);
         while let Some(token) = next {
             self.value(stack, token, depth)?;

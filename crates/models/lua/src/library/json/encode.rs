@@ -1,6 +1,6 @@
 //! `cjson.encode`.
 
-use super::{Setting, Settings, expect_one_argument};
+use super::{ARRAY_MARK, Setting, Settings, expect_one_argument};
 use crate::budget::Buffer;
 use crate::library::table::count_keys;
 use crate::raise::{Done, Raise, Returned};
@@ -79,8 +79,16 @@ impl Encoder<'_> {
     }
 
     /// The table's highest index if it should be encoded as an array, or `None` for an object. An empty table is an
-    /// object.
+    /// object, unless its metatable says otherwise.
     fn array_length(&self, stack: &mut Stack<'_>, table: i32) -> Done<Option<i32>> {
+        if stack.push_metatable(table)? {
+            stack.get_field(stack.top(), ARRAY_MARK)?;
+            let is_array = stack.is_true(stack.top());
+            stack.pop(2);
+            if is_array {
+                return Ok(Some(stack.length(table)));
+            }
+        }
         let (count, highest) = count_keys(stack, table)?;
         if highest == 0.0 || highest > i32::MAX.into() {
             return Ok(None);
@@ -99,8 +107,11 @@ impl Encoder<'_> {
     }
 
     fn array(&mut self, stack: &mut Stack<'_>, table: i32, length: i32, depth: usize) -> Done {
+        self.out.put(b"[")?;
         for index in 1..=length {
-            self.out.put(if index == 1 { b"[" } else { b"," })?;
+            if index > 1 {
+                self.out.put(b",")?;
+            }
             stack.get_at(table, index)?;
             self.value(stack, stack.top(), depth)?;
             stack.pop(1);

@@ -18,17 +18,21 @@ enum Setting {
     KeepBuffer,
     EncodeInvalid,
     DecodeInvalid,
+    MarkArrays,
 }
 
 /// The value of each [`Setting`]. An on/off setting is stored as its index in [`SWITCH`].
 #[derive(Clone, Copy)]
-pub(super) struct Settings([i32; 9]);
+pub(super) struct Settings([i32; 10]);
+
+/// The field of a metatable that makes its table an array even if it is empty.
+const ARRAY_MARK: &str = "__is_cjson_array";
 
 const SWITCH: [&str; 3] = ["off", "on", "null"];
 
 impl Default for Settings {
     fn default() -> Self {
-        Self([0, 2, 10, 1000, 1000, 14, 1, 0, 1])
+        Self([0, 2, 10, 1000, 1000, 14, 1, 0, 1, 0])
     }
 }
 
@@ -72,7 +76,7 @@ impl Settings {
     }
 }
 
-const FUNCTIONS: [(&str, Native); 10] = [
+const FUNCTIONS: [(&str, Native); 11] = [
     ("encode", encode::encode),
     ("decode", decode::decode),
     ("encode_sparse_array", |stack| {
@@ -98,6 +102,9 @@ const FUNCTIONS: [(&str, Native); 10] = [
     }),
     ("decode_invalid_numbers", |stack| {
         configure(stack, &[Setting::DecodeInvalid])
+    }),
+    ("decode_array_with_array_mt", |stack| {
+        configure(stack, &[Setting::MarkArrays])
     }),
     ("new", new),
 ];

@@ -67,6 +67,13 @@ commands! {
                      O(log(N)).",
     }
 
+    /// RESTORE as the MIGRATE of a Redis Cluster sends it
+    "restore-asking" "key ttl:int serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds:int] [FREQ frequency:int]" => restore {
+        arity: -4, flags: "write denyoom asking", acl: "keyspace dangerous", keys: &[key(1, "OW update")],
+        corrections: &[Redis8Behavior], order: Announces,
+        feature: Redis8Behavior, since: "3.0.0", complexity: "O(N*M*log(N)) for N elements of M bytes",
+    }
+
     /// RESTORE of a stream
     RESTORE_STREAM => restore {
         arity: -4, writes: true, feature: Queues, order: Announces,
@@ -163,10 +170,11 @@ fn restore(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
     keys.txn.charge(args.get(3)?.len() as u64 / 4)?;
     let is_timed = keys.is_corrected() && timed_hash::is_one(args.get(3)?);
     let is_newer = keys.follows_redis_8() && is_newer(args.get(3)?);
-    let is_newer_stream = is_newer && StreamReader::ENCODINGS.contains(&args.get(3)?[0]);
+    let encoding = args.get(3)?.first();
+    let is_stream = encoding.is_some_and(|encoding| StreamReader::ENCODINGS.contains(encoding));
     let version_max = if is_timed || is_newer { u16::MAX } else { VERSION };
     let payload = Cursor(checked(args.get(3)?, version_max)?);
-    let restored = if args.is(0, RESTORE_STREAM) || is_newer_stream {
+    let restored = if args.is(0, RESTORE_STREAM) || is_stream && keys.follows_redis_8() {
         Restored::Stream(Box::new(restored_stream::read(keys, payload)?))
     } else if is_timed {
         Restored::Value(timed_hash::read_timed(payload)?.ok_or(BAD_FORMAT)?)

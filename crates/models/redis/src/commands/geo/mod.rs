@@ -33,14 +33,14 @@ commands! {
     }
 
     /// Returns members of a geospatial index as standard geohash strings
-    "geohash" "key member..." => names {
+    "geohash" "key [member...]" => names {
         arity: -2, flags: "readonly", keys: &[key(1, "RO access")],
         feature: Databases, since: "3.2.0",
         complexity: "O(log(N)) for each member requested, where N is the number of elements in the sorted set.",
     }
 
     /// Returns longitude and latitude of members of a geospatial index
-    "geopos" "key member..." => places {
+    "geopos" "key [member...]" => places {
         arity: -2, flags: "readonly", keys: &[key(1, "RO access")],
         corrections: &[Redis8Behavior],
         feature: Databases, since: "3.2.0", complexity: "O(N) where N is the number of members requested.",
