@@ -79,6 +79,15 @@ pub struct GrpcPort {
     pub advertised: HostPort,
 }
 
+/// Where clients with Sentinel settings are served.
+#[derive(Clone, PartialEq, Debug)]
+pub struct SentinelPort {
+    /// The address that is bound.
+    pub listen: SocketAddr,
+    /// The address that is advertised to clients.
+    pub advertised: HostPort,
+}
+
 /// The validated configuration: everything that a node needs before it opens its data directory.
 ///
 /// The fields here are derived from several settings. All other settings are in [`Settings`], and can be read directly,
@@ -108,6 +117,8 @@ pub struct ServerConfig {
     pub guessed: Vec<&'static str>,
     /// The ports for gRPC, if any.
     pub grpc: Vec<GrpcPort>,
+    /// The Sentinel port, if any.
+    pub sentinel: Option<SentinelPort>,
     /// The keys that were set explicitly.
     given: Vec<&'static str>,
     /// Certificates and passwords.

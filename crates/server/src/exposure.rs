@@ -21,6 +21,7 @@ pub(crate) fn warnings(config: &ServerConfig, is_open: bool, left_s: Option<u64>
     let ports = [config.listen, config.http]
         .into_iter()
         .chain(grpc)
+        .chain(config.sentinel.as_ref().map(|port| port.listen))
         .map(|address| (address, security.serves_plain()));
     for (address, is_plain) in ports.chain(tls_only.map(|address| (address, false))) {
         if !is_exposed(&address) {

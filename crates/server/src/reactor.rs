@@ -21,6 +21,7 @@ mod monitors;
 mod peers;
 mod poller;
 mod ports;
+mod sentinel;
 mod settings;
 mod slice;
 mod stop;
@@ -36,7 +37,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mio::{Events, Poll, Token};
-use quorate_resp::LatencyEvent;
+use quorate_resp::{Election, LatencyEvent};
 use quorate_store::{Input, Registration, Store, StoreError, Times};
 use quorate_transport::WorkerLinks;
 
@@ -133,6 +134,7 @@ pub(crate) struct Reactor {
     monitors: Monitors,
     calls: Calls,
     users: Users,
+    election: Option<Election>,
 
     // The node's state as sessions, gRPC and HTTP see it.
     view: ViewKeeper,
@@ -147,6 +149,7 @@ impl Reactor {
         let clients_bytes_max = usize::try_from(config.clients_bytes_max).unwrap_or(usize::MAX);
         Self {
             poller: Poller::new(parts.poll, u64::from(config.tick_ms) * 1000),
+            election: sentinel::election(&config, &parts.store),
             config,
             times,
             stop: Stop::new(parts.shutdown),
@@ -489,6 +492,7 @@ impl Reactor {
         self.view.refresh(self.tally());
         self.report_status();
         self.fail_over()?;
+        self.sentinel_tick()?;
         self.tidy();
         let stopped = self.has_stopped();
         if stopped {

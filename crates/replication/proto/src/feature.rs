@@ -86,7 +86,8 @@ pub enum Feature {
     TikvTransactions,
     /// Commands behave as in Redis 8 where that differs from Redis 7.0, and have its newer options.
     Redis8Behavior,
-    /// All nodes name the same master to clients of Sentinel.
+    /// Nodes with a Sentinel port agree on a master, which any two stores that support it do before the switch. Rules of
+    /// users can name `SENTINEL`.
     SentinelMaster,
 }
 

@@ -13,7 +13,7 @@ use crate::codec::{AtMost, Fixed, wire};
 use crate::relay::CircuitMessage;
 use crate::{
     Answer, CoalescedHeartbeat, Epoch, FirstRegion, Heartbeat, HeartbeatAnswer, Manage, Membership, Op,
-    PubSubMessage, Query, Recovery, SURVIVORS_MAX, Session, ShardInfo, Survivor, UsersMessage,
+    PubSubMessage, Query, Recovery, SURVIVORS_MAX, SentinelHello, Session, ShardInfo, Survivor, UsersMessage,
 };
 
 wire! {
@@ -90,6 +90,8 @@ wire! {
         CoalescedHeartbeat(CoalescedHeartbeat) = 110,
         /// Traffic that is relayed through a third store. The transport handles it; it never reaches the store.
         Circuit(Box<CircuitMessage>) = 160,
+        /// The state of the sender's Sentinel port. The server handles it; it never reaches the store.
+        Sentinel(Box<SentinelHello>) = 180,
     }
 
     /// A Raft message of one shard.

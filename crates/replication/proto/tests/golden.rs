@@ -322,6 +322,23 @@ fn recovery_without_databases() {
 }
 
 #[test]
+fn hello_of_a_sentinel() {
+    let hello = SentinelHello {
+        host: "kv2".into(),
+        port: 7031,
+        can_serve: true,
+        is_candidate: false,
+        claim: Some(MasterClaim {
+            epoch: 3,
+            store: quorate_storage::StoreId(2),
+        }),
+        sees_master: true,
+    };
+    let cases = peer_cases([("hello".to_owned(), PeerMessage::Sentinel(Box::new(hello)))].into_iter());
+    check("sentinel.hex", &cases, decode_peer);
+}
+
+#[test]
 fn effects_of_scripts() {
     let mut g = Gen::new(38);
     let cases: Vec<_> = (0..4)

@@ -8,8 +8,8 @@ use quorate_storage::StoreId;
 
 use super::settings::SETTINGS;
 use super::{
-    Bootstrap, ConfigError, ConfigLayer, GrpcPort, HostPort, HostPorts, LabelList, Members, Security,
-    ServerConfig, Settings, invalid,
+    Bootstrap, ConfigError, ConfigLayer, GrpcPort, HostPort, HostPorts, LabelList, Members, RedisMode,
+    Security, SentinelPort, ServerConfig, Settings, invalid,
 };
 
 impl ServerConfig {
@@ -76,6 +76,16 @@ impl ServerConfig {
         ];
         let grpc = Vec::from_iter(grpc.into_iter().flatten());
         check_distinct_grpc(&settings, &grpc)?;
+        let sentinel = optional_port(
+            ["sentinel_listen", "advertise_sentinel"],
+            layer.sentinel_listen,
+            layer.advertise_sentinel,
+            &advertise_listen,
+        )?;
+        let sentinel = sentinel.map(|(listen, advertised)| SentinelPort { listen, advertised });
+        if let Some(port) = &sentinel {
+            check_sentinel_port(port.listen, &settings, &security, &grpc)?;
+        }
 
         Ok(Self {
             data,
@@ -88,6 +98,7 @@ impl ServerConfig {
             advertise_http,
             guessed,
             grpc,
+            sentinel,
             given,
             security,
             settings,
@@ -218,7 +229,21 @@ fn grpc_port(
     told: Option<HostPort>,
     for_redis: &HostPort,
 ) -> Result<Option<GrpcPort>, ConfigError> {
-    let [name, told_name] = grpc_settings(space);
+    let port = optional_port(grpc_settings(space), listen, told, for_redis)?;
+    Ok(port.map(|(listen, advertised)| GrpcPort {
+        space,
+        listen,
+        advertised,
+    }))
+}
+
+/// The bound and the advertised address of a port that a node need not have, from the two settings with these names.
+fn optional_port(
+    [name, told_name]: [&'static str; 2],
+    listen: Option<HostPort>,
+    told: Option<HostPort>,
+    for_redis: &HostPort,
+) -> Result<Option<(SocketAddr, HostPort)>, ConfigError> {
     let listen: SocketAddr = match (listen, &told) {
         (Some(listen), _) => super::declare::convert(name, listen)?,
         (None, Some(told)) => return Err(invalid(told_name, told, &format!("it needs {name}"))),
@@ -233,11 +258,27 @@ fn grpc_port(
     if advertised.host.len() > 253 {
         return Err(invalid(told_name, &advertised, "a host has at most 253 bytes"));
     }
-    Ok(Some(GrpcPort {
-        space,
-        listen,
-        advertised,
-    }))
+    Ok(Some((listen, advertised)))
+}
+
+fn check_sentinel_port(
+    listen: SocketAddr,
+    settings: &Settings,
+    security: &Security,
+    grpc: &[GrpcPort],
+) -> Result<(), ConfigError> {
+    let usual = [settings.listen, settings.peer, settings.http].into_iter();
+    let mut taken = usual
+        .chain(security.tls_listen)
+        .chain(grpc.iter().map(|port| port.listen));
+    let rule = if taken.any(|address| address == listen) {
+        "it needs an address of its own"
+    } else if settings.redis_mode == RedisMode::Cluster {
+        "Sentinel clients do not follow the redirects of --redis-mode cluster"
+    } else {
+        return Ok(());
+    };
+    Err(invalid("sentinel_listen", listen, rule))
 }
 
 fn check_distinct_grpc(settings: &Settings, ports: &[GrpcPort]) -> Result<(), ConfigError> {
@@ -395,6 +436,12 @@ mod tests {
                 "cannot be combined",
             ),
             ("peer = \"127.0.0.1:7001\"", "used for another"),
+            ("sentinel_listen = '127.0.0.1:7001'", "of its own"),
+            (
+                "sentinel_listen = '127.0.0.1:9'\nredis_mode = 'cluster'",
+                "do not follow",
+            ),
+            ("advertise_sentinel = 'kv:9'", "needs sentinel_listen"),
             ("bootstrap = \"1=127.0.0.1:7101\"", "--bootstrap-token"),
             ("join = \"here\"", "not HOST:PORT"),
             ("roles = \"store,leader\"", "`leader` is not a role"),

@@ -130,6 +130,12 @@ settings! {
         /// Required if `--http` is `0.0.0.0`, unless the node is alone.
         #[arg(hide_short_help = true)]
         advertise_http: Address = "`--http`";
+        /// Address for clients with Sentinel settings; see [failover.md](failover.md#sentinel-settings).
+        sentinel_listen: Address;
+        /// Sentinel address that is reported to clients. If `--sentinel-listen` is `0.0.0.0`, the default has the host of
+        /// `--advertise-listen`.
+        #[arg(hide_short_help = true)]
+        advertise_sentinel: Address = "`--sentinel-listen`";
     }
 
     "gRPC" {

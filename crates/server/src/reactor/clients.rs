@@ -3,14 +3,13 @@
 
 use std::io::Write as _;
 
-use mio::net::TcpStream;
 use quorate_resp::wire::{RespValue, Writer};
 use quorate_resp::{ClientContext, ClientSession, NodeCommand, Totals};
 use quorate_store::{ClientOutcome, JobKind, ReplicaStatus, RequestId, worker_of};
-use quorate_tls::Stream;
 
 use super::Reactor;
 use super::client_lists::first_client_id;
+use super::ports::Accepted;
 use super::slice::TimeSlice;
 use crate::calls;
 use crate::jobs::Ended;
@@ -27,32 +26,30 @@ const REFUSED_MAX: usize = 16;
 impl Reactor {
     pub(super) fn accept(&mut self) {
         self.ports.begin_turn();
-        while let Some((socket, address)) = self.ports.accept() {
-            self.add_client(socket, address.to_string());
+        while let Some(accepted) = self.ports.accept() {
+            self.add_client(accepted);
         }
     }
 
     /// Gives a new connection to one of the workers.
-    fn add_client(&mut self, socket: Stream<TcpStream>, address: String) {
-        let client = (
-            first_client_id(self.store.id()) + self.ports.next_number(),
-            address,
-        );
+    fn add_client(&mut self, accepted: Accepted) {
+        let number = first_client_id(self.store.id()) + self.ports.next_number();
         let most = self
             .config
             .connections_max
             .min(self.connections.most(REFUSED_MAX));
         let Assigned { worker, has_capacity } = self.workers.assign(self.own_tally(), most as u64);
         if worker == self.worker().number {
-            return self.serve(socket, client, has_capacity);
+            return self.serve(accepted, number, has_capacity);
         }
         self.ask(worker, move |other| {
-            other.serve(socket, client, has_capacity);
+            other.serve(accepted, number, has_capacity);
             Ok(())
         });
     }
 
-    fn serve(&mut self, mut socket: Stream<TcpStream>, client: (u64, String), has_capacity: bool) {
+    fn serve(&mut self, accepted: Accepted, number: u64, has_capacity: bool) {
+        let (mut socket, client) = (accepted.socket, (number, accepted.address.to_string()));
         let has_capacity = has_capacity || self.connections.evict_unauthenticated(self.poller.registry());
         if has_capacity {
             self.counters.connections_accepted += 1;
@@ -70,6 +67,9 @@ impl Reactor {
         let registry = self.poller.registry();
         match self.connections.add(socket, registry, client, mode, wall_ms) {
             Ok(at) if has_capacity => self.with_session(at, |session, context| {
+                if accepted.is_sentinel {
+                    session.serve_as_sentinel();
+                }
                 session.log_in_by_default(&context.node.access)
             }),
             // Closing now could lose the refusal, so the connection stays open until the client has had time to read

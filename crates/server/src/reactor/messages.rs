@@ -8,10 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_proto::{Publication, Topic, TopicKind};
-use quorate_resp::{Message, NodeView, Numbering, SUBSCRIBER_BYTES_MAX};
+use quorate_proto::{Answer, Publication, Topic, TopicKind};
+use quorate_resp::{ClientSession, Message, NodeView, Numbering, SUBSCRIBER_BYTES_MAX, is_sentinel_channel};
 use quorate_store::kv::glob_match;
-use quorate_store::{Input, Notice, RequestId};
+use quorate_store::{ClientOutcome, Input, Notice, RequestId};
 
 use super::Reactor;
 use crate::run::RunError;
@@ -65,6 +65,10 @@ enum Recipients {
 impl Reactor {
     /// Starts or ends a subscription, and tells the store the topic's new subscriber count.
     pub(super) fn subscribe(&mut self, connection: u32, topic: Topic, is_on: bool) -> Result<(), RunError> {
+        // The Sentinel port has channels of its own, of which the cluster need not know.
+        if self.is_sentinel(connection) {
+            return Ok(());
+        }
         // Deliver the waiting messages first: the store has checked their order only for the existing subscribers
         // (E11).
         if is_on && self.store.effects().notices.is_empty() {
@@ -74,6 +78,12 @@ impl Reactor {
         Ok(self
             .store
             .handle(self.times, Input::Subscribers { topic, count })?)
+    }
+
+    fn is_sentinel(&self, connection: u32) -> bool {
+        self.connections
+            .session(connection)
+            .is_some_and(ClientSession::is_sentinel)
     }
 
     /// Ends the subscriptions of connections that were closed.
@@ -89,6 +99,11 @@ impl Reactor {
 
     /// Asks the store to answer request `id` once the cluster knows this worker's subscriptions and tracking so far.
     pub(super) fn confirm(&mut self, id: RequestId) -> Result<(), RunError> {
+        if self.is_sentinel(ClientSession::connection_of(id)) {
+            let confirmed = ClientOutcome::Done(Answer::Ok);
+            self.store.effects().replies.push((id, confirmed));
+            return Ok(());
+        }
         self.store.handle(self.times, Input::Confirm(id))?;
         self.send();
         Ok(())
@@ -137,6 +152,8 @@ impl Reactor {
             };
             for publication in published.publications {
                 match publication {
+                    // Sessions refuse to publish these, but a node of an older release does not.
+                    Publication::Message { channel, .. } if is_sentinel_channel(&channel) => {}
                     Publication::Message {
                         channel,
                         is_sharded,
@@ -248,7 +265,8 @@ impl Reactor {
         let mut clients = 0;
         for at in places {
             let connection = self.connections.get(at);
-            if connection.is_some_and(|connection| connection.session.topics().next().is_some()) {
+            let session = connection.map(|connection| &connection.session);
+            if session.is_some_and(|session| session.topics().next().is_some() && !session.is_sentinel()) {
                 self.connections.close(at, self.poller.registry());
                 clients += 1;
             }

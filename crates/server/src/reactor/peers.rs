@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use mio::event::Event;
 use quorate_proto::{CLUSTER_VERSION_MIN, ClientsMessage, Outcome, PeerMessage, Response};
+use quorate_resp::Election;
 use quorate_storage::StoreId;
 use quorate_store::{BULK_ANSWER_BYTES_MIN, Input, JobKind};
 use quorate_tls::node::NodeTls;
@@ -57,6 +58,7 @@ impl Reactor {
             return Ok(());
         };
         let mut has_changed = false;
+        let mut has_hellos = false;
         let mut about_clients = Vec::new();
         let mut events = std::mem::take(&mut links.events);
         for event in events.drain(..) {
@@ -72,6 +74,17 @@ impl Reactor {
                     from,
                     message: PeerMessage::Clients(message),
                 } => about_clients.push((from, message)),
+                PeerEvent::Message {
+                    from,
+                    message: PeerMessage::Sentinel(hello),
+                } => {
+                    if let Some(election) = &mut self.election
+                        && !self.store.users().ignores(from, self.times.mono_us)
+                    {
+                        election.hear(from, *hello);
+                        has_hellos = true;
+                    }
+                }
                 PeerEvent::Message { from, message } => {
                     self.store.handle(self.times, Input::Peer { from, message })?;
                 }
@@ -85,6 +98,7 @@ impl Reactor {
                     ..
                 } => {
                     has_changed = true;
+                    self.election.iter_mut().for_each(Election::peer_up);
                     self.view.peer_up(store, &client_address, &http_address, relay);
                     if relay.is_none() {
                         links.learn_address(store, &mut self.view)?;
@@ -123,6 +137,9 @@ impl Reactor {
                 }
                 PeerEvent::Down { store } => {
                     has_changed = true;
+                    self.election
+                        .iter_mut()
+                        .for_each(|election| election.peer_down(store));
                     self.view.peer_down(store);
                     if let Some(map) = &mut self.grpc_map {
                         map.peer_down(store);
@@ -158,6 +175,9 @@ impl Reactor {
         }
         if has_changed {
             self.share_stores();
+        }
+        if has_changed || has_hellos {
+            self.follow_election()?;
         }
         self.compare_settings(has_changed)
     }
@@ -394,6 +414,7 @@ impl Links {
                 | PeerMessage::CoalescedHeartbeat(_)
                 | PeerMessage::RecoverWithout { .. }
                 | PeerMessage::Circuit(_)
+                | PeerMessage::Sentinel(_)
                 | PeerMessage::Recover(_) => send(Channel::Raft),
             };
         }

@@ -34,8 +34,16 @@ pub(crate) struct Ports {
 struct Port {
     listener: TcpListener,
     serves_plain: bool,
+    is_sentinel: bool,
     /// How many more connections this port may accept in the current turn.
     allowance: usize,
+}
+
+/// A connection that a port has accepted.
+pub(super) struct Accepted {
+    pub(super) socket: Stream<TcpStream>,
+    pub(super) address: SocketAddr,
+    pub(super) is_sentinel: bool,
 }
 
 impl Ports {
@@ -49,7 +57,7 @@ impl Ports {
         }
     }
 
-    /// Binds the client port, and the TLS-only port if one is configured.
+    /// Binds the client port, and the TLS-only port and the Sentinel port if they are configured.
     pub(crate) fn bind(
         config: &ServerConfig,
         certificates: Arc<Certificates>,
@@ -57,15 +65,23 @@ impl Ports {
     ) -> Result<Self, RunError> {
         let mut ports = Self::none(certificates);
         let for_tls = config.security.tls_listen.filter(|addr| *addr != config.listen);
-        for addr in [config.listen].into_iter().chain(for_tls) {
-            let listener = descriptors::listen(addr).map_err(RunError::bind("clients", addr))?;
+        let for_sentinel = config.sentinel.as_ref().map(|port| port.listen);
+        for addr in [config.listen].into_iter().chain(for_tls).chain(for_sentinel) {
+            let is_sentinel = Some(addr) == for_sentinel;
+            let whose = if is_sentinel {
+                "Sentinel clients"
+            } else {
+                "clients"
+            };
+            let listener = descriptors::listen(addr).map_err(RunError::bind(whose, addr))?;
             let mut listener = TcpListener::from_std(listener);
             registry
                 .register(&mut listener, LISTENER, Interest::READABLE)
                 .map_err(RunError::os("epoll"))?;
             ports.open.push(Port {
                 listener,
-                serves_plain: addr == config.listen && config.security.serves_plain(),
+                serves_plain: Some(addr) != for_tls && config.security.serves_plain(),
+                is_sentinel,
                 allowance: 0,
             });
         }
@@ -94,17 +110,22 @@ impl Ports {
 
     /// Accepts the next connection of this turn. One at a time, so that refused connections do not pile up file
     /// descriptors.
-    pub(super) fn accept(&mut self) -> Option<(Stream<TcpStream>, SocketAddr)> {
+    pub(super) fn accept(&mut self) -> Option<Accepted> {
         loop {
             let port = self.open.iter_mut().find(|port| port.allowance > 0)?;
             port.allowance -= 1;
             self.has_more |= port.allowance == 0;
+            let is_sentinel = port.is_sentinel;
             let refusal = (!port.serves_plain).then_some(TLS_ONLY);
             match port.listener.accept() {
                 Ok((socket, address)) => match tune(&socket) {
                     Ok(()) => {
                         let acceptor = self.tls().clients.map(|config| Acceptor { config, refusal });
-                        return Some((Stream::accepted(socket, acceptor), address));
+                        return Some(Accepted {
+                            socket: Stream::accepted(socket, acceptor),
+                            address,
+                            is_sentinel,
+                        });
                     }
                     Err(error) => self.note_failure(&error),
                 },

@@ -49,6 +49,10 @@ impl Stop {
         }
     }
 
+    pub(super) fn has_begun(&self) -> bool {
+        self.since_us.is_some()
+    }
+
     /// Returns true once, when shutdown has been requested.
     fn begins(&mut self, now_us: u64) -> bool {
         let begins = self.is_requested.load(Ordering::Relaxed) && self.since_us.is_none();

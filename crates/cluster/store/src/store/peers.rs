@@ -215,7 +215,7 @@ impl Store {
                 pubsub.message(host, here, from, *message)
             })?,
             // The driver has the connections, and takes these itself.
-            PeerMessage::Clients(_) | PeerMessage::Circuit(_) => {}
+            PeerMessage::Clients(_) | PeerMessage::Circuit(_) | PeerMessage::Sentinel(_) => {}
             PeerMessage::Atomic(is_on) => self.control.take_atomic(host, shards, from, is_on)?,
             PeerMessage::FirstRegion(first) => host.actions.instruct(Instruction::FirstRegion(first)),
             PeerMessage::Recover(recovery) => host

@@ -107,6 +107,7 @@ impl Worker {
             | PeerMessage::HeartbeatAnswer(_)
             | PeerMessage::Clients(_)
             | PeerMessage::Circuit(_)
+            | PeerMessage::Sentinel(_)
             | PeerMessage::Survivors(_)
             | PeerMessage::Atomic(_)
             | PeerMessage::Recover(_)

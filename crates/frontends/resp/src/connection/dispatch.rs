@@ -103,6 +103,9 @@ impl ClientSession {
 
     /// Refuses a command, postpones it, queues it for EXEC, or dispatches it.
     fn attempt(&mut self, args: &Args, ctx: &mut ClientContext<'_>) {
+        if self.is_sentinel && self.attempt_as_sentinel(args, ctx) {
+            return;
+        }
         let spec = table::resolve(args).map_err(|text| self.malformed(args, text));
         self.statistics
             .note(spec.as_ref().map_or("NULL", |spec| spec.name), ctx.wall_ms);
@@ -114,7 +117,7 @@ impl ClientSession {
         if let Ok(spec) = spec
             && (self.is_in_subscriber_mode() && self.refuse_in_subscriber_mode(spec)
                 || !self.slots_to_validate.is_empty() && self.awaits_validation(spec, args, ctx)
-                || spec.may_be_put_off && self.postpone(spec, args, ctx))
+                || spec.may_be_put_off && (self.refuse_forgery(spec, args) || self.postpone(spec, args, ctx)))
         {
             return;
         }

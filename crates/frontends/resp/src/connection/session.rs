@@ -41,6 +41,8 @@ use crate::wire::{Protocol, Writer, encoded};
 pub struct ClientSession {
     pub(crate) identity: Identity,
     pub(crate) protocol: Protocol,
+    /// Whether the client has connected to the Sentinel port.
+    pub(crate) is_sentinel: bool,
     pub(crate) routing: Routing,
     pub(crate) input: Input,
     pub(crate) order: Order,
@@ -93,6 +95,7 @@ impl ClientSession {
         ClientSession {
             identity: Identity::new(id, peer_addr, created_ms),
             protocol: Protocol::Resp2,
+            is_sentinel: false,
             routing: Routing::new(mode, created_ms),
             input: Input::default(),
             order: Order::default(),

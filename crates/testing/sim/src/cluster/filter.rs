@@ -43,6 +43,7 @@ impl Passing<'_> {
             | PeerMessage::Heartbeat(_)
             | PeerMessage::HeartbeatAnswer(_)
             | PeerMessage::Clients(_)
+            | PeerMessage::Sentinel(_)
             | PeerMessage::Users(_)
             | PeerMessage::Atomic(_)
             | PeerMessage::CoalescedHeartbeat(_)
@@ -158,9 +159,10 @@ impl MessageKind {
                 | MessageBody::ReadIndexResponse { .. }
                 | MessageBody::Propose { .. } => MessageKind::OtherRaft,
             },
-            PeerMessage::Request(_) | PeerMessage::Clients(_) | PeerMessage::LimitedRead { .. } => {
-                MessageKind::Request
-            }
+            PeerMessage::Request(_)
+            | PeerMessage::Clients(_)
+            | PeerMessage::Sentinel(_)
+            | PeerMessage::LimitedRead { .. } => MessageKind::Request,
             PeerMessage::Response(_) => MessageKind::Response,
             PeerMessage::SnapshotChunk(_) => MessageKind::SnapshotChunk,
             PeerMessage::SnapshotAck(_) => MessageKind::SnapshotAck,

@@ -139,8 +139,9 @@ fn hello(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) 
         session.identity.set_label(Label::Name, &name);
     }
     let (number, mode) = (session.identity.number, session.routing.mode);
+    let is_sentinel = session.is_sentinel;
     session.reply(|writer| {
-        writer.map(7);
+        writer.map(if is_sentinel { 6 } else { 7 });
         writer.bulk(b"server");
         writer.bulk(b"redis");
         writer.bulk(b"version");
@@ -151,11 +152,14 @@ fn hello(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) 
         writer.int(number as i64);
         writer.bulk(b"mode");
         writer.bulk(match mode {
+            _ if is_sentinel => b"sentinel",
             RouteMode::Proxy => b"standalone",
             RouteMode::Redirect => b"cluster",
         });
-        writer.bulk(b"role");
-        writer.bulk(b"master");
+        if !is_sentinel {
+            writer.bulk(b"role");
+            writer.bulk(b"master");
+        }
         writer.bulk(b"modules");
         writer.array(0);
     });

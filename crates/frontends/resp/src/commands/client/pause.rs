@@ -53,7 +53,10 @@ impl Pause {
 impl ClientSession {
     /// Whether a command must wait for the end of a pause.
     pub(crate) fn is_paused(&self, spec: &CommandSpec, args: &Args, node: &NodeView) -> bool {
-        let Some(pause) = node.pause.filter(|_| !self.executing.is_nested) else {
+        let Some(pause) = node
+            .pause
+            .filter(|_| !self.executing.is_nested && !self.is_sentinel)
+        else {
             return false;
         };
         let is_exec = spec.name == "exec" || spec.name == "once" && once::is_of_exec(args);

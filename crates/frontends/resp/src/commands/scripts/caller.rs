@@ -15,6 +15,7 @@ use quorate_proto::{Feature, RedisVersion, Reply, Token};
 
 use super::node_calls::ScriptNode;
 use crate::command_stats::Counter;
+use crate::commands::cluster::sentinel::forgery;
 use crate::commands::permissions::{self, Refused};
 use crate::commands::table::{self, CommandSpec};
 use crate::connection::numbering::Numbering;
@@ -185,6 +186,9 @@ impl Caller {
             };
             format!("ERR ACL failure in script: {}", String::from_utf8_lossy(&why))
         })?;
+        if forgery::is_forgery(spec, args) {
+            return Err(forgery::FORGERY.into());
+        }
         if self.is_read_only && known.is_some_and(|known| known.writes) {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());
         }

@@ -61,7 +61,7 @@ commands! {
 }
 
 /// The sections of INFO, in order. The keyspace section has an empty function, because its lines come from the shards.
-const SECTIONS: [(&str, Section); 13] = [
+const SECTIONS: [(&str, Section); 14] = [
     ("Server", server),
     ("Clients", clients),
     ("Memory", memory),
@@ -75,6 +75,7 @@ const SECTIONS: [(&str, Section); 13] = [
     ("Cluster", cluster),
     (KEYSPACE, |_, _, _| ()),
     ("Quorate", quorate),
+    ("Sentinel", sentinel),
 ];
 const KEYSPACE: &str = "Keyspace";
 /// Sections that are included only if the client names them, or asks for all.
@@ -143,7 +144,7 @@ fn sections(
     let mut keyspace_at = None;
     for (name, section) in SECTIONS {
         let is_given = names(name) || all || default && !NOT_BY_DEFAULT.contains(&name);
-        if !is_given {
+        if !is_given || !session.has_info_section(name) {
             continue;
         }
         if !lines.0.is_empty() {
@@ -163,6 +164,7 @@ fn server(lines: &mut Lines, session: &ClientSession, ctx: &ClientContext<'_>) {
     let node = ctx.node;
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let mode = match session.routing.mode {
+        _ if session.is_sentinel => "sentinel",
         RouteMode::Proxy => "standalone",
         RouteMode::Redirect => "cluster",
     };
@@ -180,7 +182,7 @@ fn server(lines: &mut Lines, session: &ClientSession, ctx: &ClientContext<'_>) {
     lines.add("arch_bits", usize::BITS);
     lines.add("process_id", node.pid);
     lines.add("run_id", &*RUN_ID);
-    lines.add("tcp_port", node.tcp_port);
+    lines.add("tcp_port", session.tcp_port(node));
     lines.add("server_time_usec", ctx.wall_ms * 1000);
     lines.add("uptime_in_seconds", node.stats.uptime_s);
     lines.add("uptime_in_days", node.stats.uptime_s / 86_400);
@@ -302,6 +304,12 @@ fn cluster(lines: &mut Lines, session: &ClientSession, _ctx: &ClientContext<'_>)
         "cluster_enabled",
         u8::from(session.routing.mode == RouteMode::Redirect),
     );
+}
+
+fn sentinel(lines: &mut Lines, session: &ClientSession, ctx: &ClientContext<'_>) {
+    for (name, value) in crate::commands::cluster::sentinel::port::info(session, ctx.node) {
+        lines.add(name, value);
+    }
 }
 
 fn quorate(lines: &mut Lines, _session: &ClientSession, ctx: &ClientContext<'_>) {

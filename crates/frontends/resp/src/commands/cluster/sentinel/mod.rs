@@ -1,15 +1,30 @@
 //! Redis Sentinel's discovery commands, by which client libraries find a live node, and ROLE.
 //!
-//! Every node serves all keys, so each names itself as the master, and the others as further Sentinels. That needs no
-//! agreement, and a node that answers is alive, whereas an elected master would be named until its death was noticed.
-//! No replicas are listed, because libraries check that a replica calls itself one.
+//! This file has their declarations, the state that a node's workers share, and the replies of the client port. There each
+//! node names itself as the master, lists no replicas, and names the others as further Sentinels. That needs no setting,
+//! but suits only libraries that stay with one Sentinel. On the Sentinel port, all nodes name the same master.
+//!
+//! | file | purpose |
+//! | --- | --- |
+//! | `port` | the commands of the Sentinel port |
+//! | `election` | how the nodes choose the master that it names |
+//! | `topology` | the master, replicas and Sentinels that it lists, and its events |
+//! | `forgery` | reserves the channels of those events on the client port |
 
-use std::sync::atomic::{AtomicBool, Ordering};
+pub(crate) mod election;
+pub(crate) mod forgery;
+pub(crate) mod port;
+pub(crate) mod topology;
 
-use quorate_proto::Reply;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use quorate_proto::{MasterClaim, Reply};
 use quorate_store::RouteMode;
 
+use self::topology::{Event, Topology};
 use crate::commands::{Handler, commands};
+use crate::connection::identity::Label;
 use crate::connection::{ClientContext, ClientSession, NodeView, StoreInfo};
 use crate::failure::{Failure, Handled};
 use crate::wire::{Args, Writer};
@@ -17,7 +32,7 @@ use crate::wire::{Args, Writer};
 commands! {
     for Handler { group: "server" }
 
-    /// Return the role of this node, which is always that of a master
+    /// Return the role of this node
     "role" => role {
         arity: 1, flags: "noscript loading stale fast", acl: "admin dangerous", since: "2.8.12", complexity: "O(1)",
     }
@@ -27,7 +42,12 @@ commands! {
         arity: -2, since: "2.8.4", complexity: "Depends on subcommand.",
     }
 
-    /// Return this node's address, if it can serve
+    /// Check whether enough Sentinels are reachable for a failover
+    "sentinel|ckquorum" "master-name" => check_quorum {
+        arity: 3, flags: "noscript loading stale", since: "2.8.4", complexity: "O(N), N being the number of nodes",
+    }
+
+    /// Return the master's address
     "sentinel|get-master-addr-by-name" "master-name" => address {
         arity: 3, flags: "noscript loading stale", since: "2.8.4", complexity: "O(N), N being the number of nodes",
     }
@@ -37,12 +57,12 @@ commands! {
         arity: 2, flags: "noscript loading stale", since: "6.2.0", complexity: "O(1)",
     }
 
-    /// Describe this node, if it can serve
+    /// Describe the master
     "sentinel|master" "master-name" => master {
         arity: 3, flags: "noscript loading stale", since: "2.8.4", complexity: "O(N), N being the number of nodes",
     }
 
-    /// List this node, if it can serve
+    /// List the master
     "sentinel|masters" => masters {
         arity: 2, flags: "noscript loading stale", since: "2.8.4", complexity: "O(N), N being the number of nodes",
     }
@@ -52,12 +72,12 @@ commands! {
         arity: 2, flags: "noscript loading stale", since: "6.2.0", complexity: "O(1)",
     }
 
-    /// List the replicas, of which there are none
+    /// List the replicas
     "sentinel|replicas" "master-name" => replicas {
         arity: 3, flags: "noscript loading stale", since: "5.0.0", complexity: "O(1)",
     }
 
-    /// List the other nodes
+    /// List the other Sentinels
     "sentinel|sentinels" "master-name" => sentinels {
         arity: 3, flags: "noscript loading stale", since: "2.8.4", complexity: "O(N), N being the number of nodes",
     }
@@ -74,6 +94,21 @@ pub struct Sentinel {
     name: String,
     can_serve: AtomicBool,
     has_clients: AtomicBool,
+    /// Without a master unless the node has a Sentinel port.
+    topology: Mutex<Topology>,
+    /// The monotonic time from which the topology may be out of date.
+    expires_us: AtomicU64,
+}
+
+/// What follows from a new topology.
+#[derive(Debug)]
+pub struct TopologyChange {
+    /// The events for the subscribers of the Sentinel port.
+    pub events: Vec<Event>,
+    /// The claim that has won, if it is new.
+    pub new_master: Option<MasterClaim>,
+    /// Whether the node has just been cut off.
+    pub is_cut_off: bool,
 }
 
 impl Sentinel {
@@ -87,7 +122,47 @@ impl Sentinel {
             name: name.to_owned(),
             can_serve: AtomicBool::new(false),
             has_clients: AtomicBool::new(false),
+            topology: Mutex::default(),
+            expires_us: AtomicU64::new(0),
         }
+    }
+
+    /// Whether clients should use this node.
+    #[must_use]
+    pub fn can_serve(&self) -> bool {
+        self.can_serve.load(Ordering::Relaxed)
+    }
+
+    /// Replaces what the Sentinel port tells its clients.
+    pub fn set_topology(&self, topology: Topology, node: &NodeView) -> TopologyChange {
+        let mut current = self.topology();
+        if !topology.is_cut_off && topology.claim.is_some_and(|claim| claim.store == node.store) {
+            self.has_clients.store(true, Ordering::Relaxed);
+        }
+        let change = TopologyChange {
+            events: topology.events_since(&current, node),
+            new_master: topology.claim.filter(|_| topology.claim != current.claim),
+            is_cut_off: topology.is_cut_off && !current.is_cut_off,
+        };
+        *current = topology;
+        change
+    }
+
+    /// Makes the node count as cut off from this monotonic time on, unless it is called again before.
+    pub fn expire_at(&self, expires_us: u64) {
+        self.expires_us.store(expires_us, Ordering::Release);
+    }
+
+    /// The topology for a command that runs at this monotonic time.
+    fn topology_at(&self, now_us: u64) -> Topology {
+        let has_expired = now_us >= self.expires_us.load(Ordering::Acquire);
+        let mut topology = self.topology().clone();
+        topology.is_cut_off |= has_expired;
+        topology
+    }
+
+    fn topology(&self) -> MutexGuard<'_, Topology> {
+        self.topology.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sets whether the node offers itself as the master. Returns whether it has stopped serving clients that it had
@@ -115,10 +190,9 @@ fn offer(node: &NodeView) -> Result<&StoreInfo, Failure> {
             "ERR SENTINEL is not allowed in cluster mode: use a cluster client",
         ));
     }
-    let can_serve = node.sentinel.can_serve.load(Ordering::Relaxed);
     let own = node
         .store_info(node.store)
-        .filter(|_| can_serve)
+        .filter(|_| node.sentinel.can_serve())
         .ok_or(Failure::Fixed(
             "CLUSTERDOWN this node is starting or cut off: ask another",
         ))?;
@@ -196,7 +270,7 @@ fn master(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>)
 /// SENTINEL MASTERS
 fn masters(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     // An empty list instead of an error, after which older versions of redis-py would not try their next Sentinel.
-    let is_down = !ctx.node.sentinel.can_serve.load(Ordering::Relaxed);
+    let is_down = !ctx.node.sentinel.can_serve();
     let own = if is_down { None } else { Some(offer(ctx.node)?) };
     session.reply(|writer| {
         writer.array(own.iter().len());
@@ -231,6 +305,25 @@ fn sentinels(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'
     Ok(())
 }
 
+/// SENTINEL CKQUORUM name
+fn check_quorum(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    check_name(args, ctx.node)?;
+    let usable = others(ctx.node).filter(|store| store.up).count() + 1;
+    reply_quorum(session, usable, ctx.node.sentinel.can_serve())
+}
+
+fn reply_quorum(session: &mut ClientSession, usable: usize, is_enough: bool) -> Handled {
+    if is_enough {
+        let text = format!("OK {usable} usable Sentinels. Quorum and failover authorization can be reached");
+        session.reply(|writer| writer.simple(&text));
+        return Ok(());
+    }
+    let text = format!(
+        "NOQUORUM {usable} usable Sentinels. Not enough available Sentinels to reach the majority and authorize a failover"
+    );
+    session.reply_error(text.as_bytes())
+}
+
 /// SENTINEL MYID
 fn myid(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     session.reply(|writer| writer.bulk(ctx.node.cluster_node_id(ctx.node.store).as_bytes()));
@@ -243,22 +336,44 @@ fn help(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>)
         "SENTINEL",
         &[
             (
-                "GET-MASTER-ADDR-BY-NAME <name>",
-                "Return this node's address, if it can serve.",
+                "CKQUORUM <name>",
+                "Check whether enough Sentinels are reachable for a failover.",
             ),
-            ("MASTER <name>", "Describe this node, if it can serve."),
+            ("GET-MASTER-ADDR-BY-NAME <name>", "Return the master's address."),
+            (
+                "MASTER <name>",
+                "Describe the master. On the client port, that is this node.",
+            ),
             ("MASTERS", "The same, as a list. It shows the name."),
             ("MYID", "Return this node's id."),
-            ("REPLICAS <name>", "Return an empty list: every node is a master."),
-            ("SENTINELS <name>", "List the other nodes."),
+            (
+                "REPLICAS <name>",
+                "List the replicas. The client port lists none.",
+            ),
+            ("SENTINELS <name>", "List the other Sentinels."),
         ],
     );
     Ok(())
 }
 
-/// ROLE: a master without replicas, as in INFO.
-fn role(session: &mut ClientSession, _args: &Args, _ctx: &mut ClientContext<'_>) -> Handled {
+/// ROLE: a master without replicas, as in INFO, because every node accepts writes.
+///
+/// The exception is rueidis on a node that the Sentinel port lists as a replica. That library reads only from a replica
+/// that calls itself one, and sends ROLE for no other purpose than to check what a Sentinel has told it.
+fn role(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    let node = ctx.node;
+    let master = node.sentinel.topology().master(node);
+    let is_rueidis = session.identity.label(Label::Library).starts_with(b"rueidis");
+    let master = master.filter(|master| is_rueidis && master.store != node.store);
     session.reply(|writer| {
+        if let Some(master) = master {
+            writer.array(5);
+            writer.bulk(b"slave");
+            writer.bulk(master.host.as_bytes());
+            writer.int(master.port.into());
+            writer.bulk(b"connected");
+            return writer.int(0);
+        }
         writer.array(3);
         writer.bulk(b"master");
         writer.int(0);
