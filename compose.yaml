@@ -20,6 +20,8 @@ x-controller: &controller
 
 x-store: &store
   QUORATE_ROLES: store
+  # For applications in this network with Sentinel settings: s1:7031 to s6:7031, and the name mymaster.
+  QUORATE_SENTINEL_LISTEN: 0.0.0.0:7031
   QUORATE_JOIN: c1:7001,c2:7001,c3:7001
 
 services:

@@ -19,7 +19,7 @@ spec:
       app.kubernetes.io/name: quorate
   policyTypes: [Ingress]
   ingress:
-    - ports: [{port: 7001}, {port: 7201}]
+    - ports: [{port: 7001}, {port: 7031}, {port: 7201}]
     - ports: [{port: 7101}]
       from:
         - podSelector:

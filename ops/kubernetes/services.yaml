@@ -23,5 +23,6 @@ spec:
     app.kubernetes.io/name: quorate
   ports:
     - {name: redis, port: 7001, targetPort: redis}
+    - {name: sentinel, port: 7031, targetPort: sentinel}
     - {name: peer, port: 7101, targetPort: peer}
     - {name: web, port: 7201, targetPort: web}

@@ -75,6 +75,7 @@ spec:
             - {name: QUORATE_LISTEN, value: "0.0.0.0:7001"}
             - {name: QUORATE_PEER, value: "0.0.0.0:7101"}
             - {name: QUORATE_HTTP, value: "0.0.0.0:7201"}
+            - {name: QUORATE_SENTINEL_LISTEN, value: "0.0.0.0:7031"}
             - {name: QUORATE_ADVERTISE_LISTEN, value: "$(POD).$(DOMAIN):7001"}
             - {name: QUORATE_ADVERTISE_PEER, value: "$(POD).$(DOMAIN):7101"}
             - {name: QUORATE_ADVERTISE_HTTP, value: "$(POD).$(DOMAIN):7201"}
@@ -90,6 +91,7 @@ spec:
             - {name: QUORATE_PASSWORD_FILE, value: /keys/password}
           ports:
             - {name: redis, containerPort: 7001}
+            - {name: sentinel, containerPort: 7031}
             - {name: peer, containerPort: 7101}
             - {name: web, containerPort: 7201}
           # An update goes on only when the restarted node knows a leader for every shard, and has caught up. Another

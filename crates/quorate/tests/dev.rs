@@ -109,6 +109,16 @@ fn set_on_one_node_read_on_the_others_and_find_it_again() {
     }
     let hints = dev.wait_for("Ctrl-C").join("\n");
     assert!(hints.contains(&format!("{} for raw keys", base + 51)), "{hints}");
+    let sentinels = [30, 31, 32].map(|port| format!("127.0.0.1:{}", base + port));
+    let line = format!(
+        "Sentinel clients use {} and the master name mymaster",
+        sentinels.join(",")
+    );
+    assert!(hints.contains(&line), "{hints}");
+    let role = Client::connect(&sentinels[2], TIMEOUT)
+        .unwrap()
+        .command(&[b"ROLE"]);
+    assert!(matches!(role.unwrap(), Reply::Array(role) if role[0] == bulk("sentinel")));
     assert!(
         hints.contains(&format!("Applications use redis://127.0.0.1:{base}")),
         "{hints}"

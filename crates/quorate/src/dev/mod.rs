@@ -46,7 +46,7 @@ pub struct DevArgs {
     /// Directory for the data and the log files of the nodes
     #[arg(long, default_value = "quorate-dev", value_name = "DIR")]
     data: PathBuf,
-    /// First port for clients; the ports for peers begin 100 above it, those for HTTP 200, those for gRPC 50 and 150
+    /// First port for clients; the ports for peers begin 100 above it, those for HTTP 200, those for Sentinel 30, those for gRPC 50 and 150
     #[arg(long, default_value_t = 7001, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..=65_000))]
     base_port: u16,
     /// Number of shards of a new cluster, 1 to 16384 [default: 8]
@@ -78,8 +78,10 @@ pub fn run(args: DevArgs) -> Result<(), Failure> {
     }
     let mut saved = SavedCluster::open(&args.data, args.shards, args.nodes).map_err(Failure::new)?;
     let layout = saved.layout;
+    // A node that only runs the controller would make a poor master, because it forwards every command.
+    let is_sentinel = |id| args.redis_mode != RedisMode::Cluster && layout.group(id).is_some();
     let ports: Vec<Ports> = (0..layout.nodes())
-        .map(|n| Ports::of(args.base_port, n, layout.nodes()))
+        .map(|n| Ports::of(args.base_port, n, layout.nodes(), is_sentinel(n + 1)))
         .collect();
     check_ports(&ports)?;
     // The file is written only now, so that a refused start leaves nothing behind.
@@ -265,6 +267,7 @@ fn print_hints(nodes: &[Node], mode: RedisMode) {
     println!("  {quorate} bench -p {}", port(0));
     if mode != RedisMode::Cluster {
         println!("\nApplications use redis://127.0.0.1:{}", port(0));
+        print_sentinels(nodes);
     }
     match nodes.iter().find_map(|node| node.ports().grpc) {
         Some([raw, txn]) => {
@@ -284,6 +287,19 @@ fn print_hints(nodes: &[Node], mode: RedisMode) {
         );
     }
     println!("Ctrl-C stops all nodes; the data stays.");
+}
+
+fn print_sentinels(nodes: &[Node]) {
+    let ports = nodes.iter().filter_map(|node| node.ports().sentinel);
+    let addresses: Vec<String> = ports.map(|port| format!("127.0.0.1:{port}")).collect();
+    if addresses.is_empty() {
+        return println!("Sentinel is off, because its ports are taken; choose others with --base-port");
+    }
+    let name = std::env::var("QUORATE_SENTINEL_NAME").unwrap_or_else(|_| "mymaster".to_owned());
+    println!(
+        "Sentinel clients use {} and the master name {name}",
+        addresses.join(",")
+    );
 }
 
 /// Sends SIGTERM to all nodes, and SIGKILL to those that still run after 5 seconds. Another signal to `dev` ends the

@@ -35,7 +35,7 @@ impl Addresses {
         let base = FIRST_PORT + nth * PORTS_PER_PAGE;
         let bind = |port: u16| TcpListener::bind(("127.0.0.1", port)).ok();
         let claim = bind(base)?;
-        let ports = (1..20).flat_map(|node| [node, node + 50, node + 100, node + 150, node + 200]);
+        let ports = (1..20).flat_map(|node| [node, node + 30, node + 50, node + 100, node + 150, node + 200]);
         let ports = ports.map(|port| (7000 + port, base + port));
         let ports = ports.chain([(6379, base + 79)]);
         let ports = ports.map(|(shown, used)| bind(used).map(|_| (shown.to_string(), used.to_string())));
