@@ -57,6 +57,7 @@ mod recover;
 mod redis_py;
 mod roles;
 mod script_threads;
+mod sentinel;
 mod single;
 mod six_nodes;
 mod sleep;

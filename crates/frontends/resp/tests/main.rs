@@ -18,6 +18,7 @@ mod own_answers;
 mod resp_parity;
 mod resp_parity_random;
 mod resp_parity_types;
+mod sentinel_election;
 mod session_streams;
 mod stale_reads;
 mod tracking;

@@ -4,5 +4,6 @@ mod foreign;
 mod fuzz;
 mod keys;
 mod peers;
+mod sentinel;
 mod tls;
 mod users;

@@ -74,6 +74,8 @@ mod scenes;
 #[path = "../../../sim/tests/lab/schedulers.rs"]
 #[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
 mod schedulers;
+#[path = "../../../../frontends/resp/tests/sentinel_election.rs"]
+mod sentinel_election;
 #[path = "../../../../frontends/resp/tests/session_streams.rs"]
 #[allow(dead_code, reason = "its tests are not compiled here")]
 mod session_streams;
@@ -156,6 +158,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
         "log" => component(&mut || {
             log_power_loss::run(seed);
         }),
+        "sentinel" => component(&mut || sentinel_election::run(seed)),
         "sessions" => component(&mut || {
             session_streams::run(seed);
             own_answers::run(seed);

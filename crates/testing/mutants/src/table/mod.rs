@@ -24,6 +24,7 @@ mod placement;
 mod queues;
 mod read_jobs;
 mod recovery;
+mod sentinel;
 mod shards;
 mod sleep;
 mod strings;
@@ -46,11 +47,12 @@ mod zones;
 /// - `recovery`: shards that lost their majority for ever, `crates/testing/sim/tests/lab/lost_majority.rs` and `left_behind.rs`
 /// - `scenes`: races of scripts, waits, messages and watches, `crates/testing/sim/tests/queues`
 /// - `schedulers`: most stores are down for long, `crates/testing/sim/tests/lab/schedulers.rs`
+/// - `sentinel`: the election of the Sentinels' master, `crates/frontends/resp/tests/sentinel_election.rs`
 /// - `sessions`: clients' sessions without sockets, `crates/frontends/resp/tests/session_streams.rs`, `cross_shard.rs` and `own_answers.rs`
 /// - `timing`: a node with other timing than the rest, `crates/testing/sim/tests/timing.rs`
 /// - `workers`: a store's workers and their logs, `crates/testing/sim/tests/workers.rs` and `crates/replication/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/testing/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 15] = [
+pub const COMPONENT_SUITES: [&str; 16] = [
     "batches",
     "core",
     "databases",
@@ -62,6 +64,7 @@ pub const COMPONENT_SUITES: [&str; 15] = [
     "recovery",
     "scenes",
     "schedulers",
+    "sentinel",
     "sessions",
     "timing",
     "workers",
@@ -127,6 +130,7 @@ pub fn mutants() -> Vec<Mutant> {
         sleep::MUTANTS,
         zones::MUTANTS,
         links::MUTANTS,
+        sentinel::MUTANTS,
     ]
     .concat()
 }

@@ -1,0 +1,38 @@
+//! Mutants of the election of the master that Sentinel ports name.
+
+use super::Mutant;
+
+const ELECTION: &str = "crates/frontends/resp/src/commands/cluster/sentinel/election.rs";
+
+pub(super) const MUTANTS: &[Mutant] = &[
+    Mutant {
+        area: "sentinel",
+        name: "minority-claims-the-master",
+        breaks: "ADR 36: a Sentinel that is cut off makes itself the master",
+        suite: "sentinel",
+        check: "a master that serves stays",
+        file: ELECTION,
+        original: "let has_majority = `2 * heard > counted`;",
+        replacement: "true",
+    },
+    Mutant {
+        area: "sentinel",
+        name: "cut-link-deposes-the-master",
+        breaks: "ADR 36: a Sentinel replaces a master that another one still hears",
+        suite: "sentinel",
+        check: "a master that serves stays",
+        file: ELECTION,
+        original: "hello.claim == self.claim && `!hello.sees_master`;",
+        replacement: "true",
+    },
+    Mutant {
+        area: "sentinel",
+        name: "cut-off-master-names-itself",
+        breaks: "ADR 36: a Sentinel that hears a minority goes on naming the old master",
+        suite: "sentinel",
+        check: "all Sentinels name the same master",
+        file: ELECTION,
+        original: "is_cut_off: !can_serve || `2 * heard < counted`,",
+        replacement: "false",
+    },
+];
