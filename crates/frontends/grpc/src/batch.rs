@@ -9,8 +9,8 @@ use prost::encoding::{self, DecodeContext};
 use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
-use crate::codec::decode;
 use crate::errors::final_refusal;
+use crate::fields::decode;
 use crate::inbox::Inbox;
 use crate::methods;
 use crate::outbox::Outbox;
@@ -25,7 +25,7 @@ const BATCH_BYTES: usize = 256 << 10;
 
 /// `BatchCommandsRequest`. Each call is a message with one field, whose number names the method.
 #[derive(prost::Message)]
-struct Requests {
+pub(crate) struct Requests {
     #[prost(bytes = "bytes", repeated, tag = "1")]
     calls: Vec<Bytes>,
     #[prost(uint64, repeated, tag = "2")]
@@ -57,7 +57,7 @@ pub(crate) async fn serve(
         tokio::select! {
             status = outbox.cancelled() => return Err(status),
             message = inbox.next(), if is_open && waiting.is_empty() => match message? {
-                Some(message) => waiting = calls(message)?,
+                Some(message) => waiting = calls(session, message)?,
                 None => is_open = false,
             },
             Some(first) = running.join_next() => {
@@ -73,8 +73,8 @@ pub(crate) async fn serve(
     }
 }
 
-fn calls(message: Bytes) -> Result<VecDeque<(u64, Bytes)>, Status> {
-    let Requests { calls, ids } = decode(message)?;
+fn calls(session: &Session, message: Bytes) -> Result<VecDeque<(u64, Bytes)>, Status> {
+    let Requests { calls, ids } = decode(session, message)?;
     if calls.len() != ids.len() {
         return Err(Status::invalid_argument("a batch needs one id for each request"));
     }

@@ -7,6 +7,11 @@ use super::Verdict::{ClusterId, Harmless, Nested, Numbers, Only, Refused, Served
 use super::{Checked, Fields, Row, Verdict};
 use crate::messages::{coprocessor, etcdserverpb, health, kvrpcpb, meta_storagepb, metapb, pdpb, tinykvpb};
 
+/// This message is not generated, because the calls in it stay encoded. Each is checked when it runs.
+mod tikvpb {
+    pub(super) use crate::batch::Requests as BatchCommandsRequest;
+}
+
 macro_rules! table {
     ($($package:ident.$message:ident { $($($number:literal $name:ident),+: $verdict:expr;)* })*) => {
         $(impl Checked for $package::$message {
@@ -74,6 +79,8 @@ table! {
     }
     kvrpcpb.KeyRange { 1 start_key, 2 end_key: Served; }
     kvrpcpb.KvPair { 2 key, 3 value: Served; 1 error, 4 commit_ts: Harmless("they mean something only in a response"); }
+
+    tikvpb.BatchCommandsRequest { 1 requests: Served; 2 request_ids: Numbers; 3 client_send_time_ns: TRACING; }
 
     kvrpcpb.RawGetRequest { 1 context: CONTEXT; 2 key, 3 cf: Served; }
     kvrpcpb.RawBatchGetRequest { 1 context: CONTEXT; 2 keys, 3 cf: Served; }

@@ -145,7 +145,7 @@ fn declared(message: &str) -> BTreeSet<(u32, String)> {
         let (left, number) = line.split(';').next()?.split_once(" = ")?;
         Some((number.parse().ok()?, left.rsplit(' ').next()?.to_owned()))
     };
-    rest.split('}')
+    rest.split(['{', '}'])
         .next()
         .unwrap()
         .lines()
