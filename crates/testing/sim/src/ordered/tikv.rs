@@ -75,9 +75,11 @@ pub(super) async fn pessimistic(link: &SimLink) -> Option<()> {
             .await
             .filter(|answer| *answer == OrderedAnswer::Done)?;
     }
+    let mut has_reader = !link.one_in(8);
     loop {
         let commit_ts = timestamp(link).await?;
-        if link.one_in(2) {
+        // A reader with a later timestamp comes just before the commit.
+        if std::mem::replace(&mut has_reader, link.one_in(4)) {
             passing_read(link, keys[keys.len() - 1].clone()).await;
         }
         // Commit only the primary key. Whoever meets the other locks resolves them.
