@@ -18,9 +18,7 @@ TLS = {"ssl_ca_certs": os.environ["SSL_CERT_FILE"], "ssl_cert_reqs": ssl.CERT_RE
 LOGIN: dict[str, Any] = {"password": PASSWORD, "ssl": True, **TLS}
 
 app = Celery(broker=";".join(f"sentinel://:{PASSWORD}@127.0.0.1:{port}/2" for port in PORTS))
-# With these, the producer and the worker leave a master that hangs.
-TIMEOUTS = {"socket_timeout": 6, "health_check_interval": 5}
-app.conf.broker_transport_options = {"master_name": "mymaster", "sentinel_kwargs": LOGIN, **TIMEOUTS}
+app.conf.broker_transport_options = {"master_name": "mymaster", "sentinel_kwargs": LOGIN}
 app.conf.broker_use_ssl = TLS
 app.conf.worker_redirect_stdouts = False
 

@@ -59,11 +59,8 @@ func checkAsynq(address, otherAddress string) {
 
 // failOverAsynq prints an enqueued task as a write and as a published message, and its run as the message's arrival.
 func failOverAsynq(t traffic, sentinels []string) {
-	options := asynq.RedisFailoverClientOpt{
-		MasterName: masterName, SentinelAddrs: sentinels, DB: database,
-		Password: password, SentinelPassword: password, TLSConfig: secure,
-	}
-	master := options.MakeRedisClient().(redis.UniversalClient)
+	// asynq's own RedisFailoverClientOpt lacks the settings with which go-redis leaves a Sentinel that hangs.
+	master := redis.NewFailoverClient(failoverOptions(sentinels))
 	client := asynq.NewClientFromRedisClient(master)
 	t.repeat("write", func(sent string) (string, error) {
 		if _, err := client.Enqueue(asynq.NewTask(sent, nil)); err != nil {
@@ -72,7 +69,7 @@ func failOverAsynq(t traffic, sentinels []string) {
 		t.print("publish", sent, unknownPort)
 		return port(master.Info(ctx, "server").Result())
 	})
-	check(asynq.NewServer(options, asynq.Config{}).Start(asynq.HandlerFunc(func(_ context.Context, task *asynq.Task) error {
+	check(asynq.NewServerFromRedisClient(master, asynq.Config{}).Start(asynq.HandlerFunc(func(_ context.Context, task *asynq.Task) error {
 		t.received(task.Type())
 		return nil
 	})))

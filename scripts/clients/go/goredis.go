@@ -1,9 +1,12 @@
 package main
 
 import (
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"sync"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -78,14 +81,23 @@ func transfer(client *redis.Client, from, to string) {
 	check(err)
 }
 
-func failOverGoRedis(t traffic, sentinels []string) {
-	options := redis.FailoverOptions{
-		MasterName: masterName, SentinelAddrs: sentinels, DB: database,
-		Password: password, SentinelPassword: password, TLSConfig: secure,
+func failoverOptions(sentinels []string) *redis.FailoverOptions {
+	return &redis.FailoverOptions{
+		MasterName: masterName, DB: database, Password: password, SentinelPassword: password,
+		// go-redis keeps the Sentinel that answers first, and learns the others from it. This makes it the master's.
+		SentinelAddrs: []string{sentinels[0]},
+		// go-redis leaves a Sentinel that hangs only if two queries to it fail within one DialTimeout. With the
+		// defaults, the first query takes all of that time.
+		Dialer:      (&tls.Dialer{NetDialer: &net.Dialer{Timeout: time.Second}, Config: secure}).DialContext,
+		DialTimeout: 30 * time.Second, DialerRetries: 1, MaxRetries: -1,
 	}
-	replicaOptions := options
-	replicaOptions.ReplicaOnly = true
-	master, replica := redis.NewFailoverClient(&options), redis.NewFailoverClient(&replicaOptions)
+}
+
+func failOverGoRedis(t traffic, sentinels []string) {
+	master := redis.NewFailoverClient(failoverOptions(sentinels))
+	options := failoverOptions(sentinels)
+	options.ReplicaOnly = true
+	replica := redis.NewFailoverClient(options)
 
 	t.repeat("write", func(string) (string, error) {
 		if err := master.Incr(ctx, t.name).Err(); err != nil {
