@@ -15,7 +15,7 @@ use crate::coprocessor::Pool;
 use crate::temp_file::{Disk, DiskUsage};
 
 const NODE_BYTES_MAX: usize = 256 << 20;
-/// Enough for several of the largest requests, or for a few responses that cannot go to a temporary file.
+/// Enough for several of the largest requests, beside a response that cannot go to a temporary file.
 const CONNECTION_BYTES_MAX: usize = 96 << 20;
 /// Messages up to this size are not charged. The limit on concurrent calls bounds their memory.
 const FREE_BYTES_MAX: usize = 1024;
@@ -109,10 +109,10 @@ impl Budget {
         })
     }
 
-    /// Whether a response that could go to a temporary file may stay in memory. Three quarters of each limit are left to
-    /// other messages, so clients that read slowly cannot cause their refusal.
-    pub(crate) fn has_spare_memory(&self) -> bool {
-        self.used.load(Relaxed) < CONNECTION_BYTES_MAX / 4 && self.node.used_bytes() < NODE_BYTES_MAX / 4
+    /// Whether the connection and the node each use less than this percentage of their limit.
+    pub(crate) fn is_below(&self, percent: usize) -> bool {
+        self.used.load(Relaxed) < CONNECTION_BYTES_MAX / 100 * percent
+            && self.node.used_bytes() < NODE_BYTES_MAX / 100 * percent
     }
 
     pub(crate) fn disk(&self) -> io::Result<&Disk> {

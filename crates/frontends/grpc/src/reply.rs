@@ -25,6 +25,11 @@ use crate::temp_file::TempFile;
 const REPLY_BYTES_MAX: usize = 2_000_000_000;
 /// How much of a response stays in memory, while the node has memory to spare.
 const MEMORY_BYTES: usize = 4 << 20;
+/// Above this share of the memory budget, spools go to their files at once.
+const FILE_FROM_PERCENT: usize = 25;
+/// Above this share, a spool without a file fails. The rest is for other messages, so that clients that read slowly
+/// cannot cause their refusal.
+const REFUSE_FROM_PERCENT: usize = 50;
 /// A spool stores its bytes whenever it has collected this many.
 const CHUNK_BYTES: usize = 128 << 10;
 
@@ -144,16 +149,17 @@ impl Spool {
         }
         let chunk = self.take_buffer()?;
         let memory_bytes = self.memory_bytes + chunk.len();
-        if memory_bytes > MEMORY_BYTES || !self.budget.has_spare_memory() {
+        if memory_bytes > MEMORY_BYTES || !self.budget.is_below(FILE_FROM_PERCENT) {
             match self.write_to_file(chunk.clone()).await {
                 Ok(()) => return Ok(()),
-                // A node with a full disk still serves responses of ordinary size.
-                Err(_) if memory_bytes <= ANSWER_BYTES_MAX => {}
-                Err(error) => {
+                Err(error) if memory_bytes > ANSWER_BYTES_MAX => {
                     return Err(Error::invalid(format!(
                         "cannot write a large response to a temporary file: {error}; ask for fewer rows"
                     )));
                 }
+                // A node with a full disk still serves responses of ordinary size.
+                Err(_) if self.budget.is_below(REFUSE_FROM_PERCENT) => {}
+                Err(_) => return Err(busy()),
             }
         }
         self.memory_bytes = memory_bytes;
@@ -168,9 +174,7 @@ impl Spool {
             )));
         }
         let chunk = std::mem::take(&mut self.buffer).into_boxed_slice();
-        // A region error makes clients repeat the read after a pause.
-        let busy = |status: Status| Error::region(status.message(), |_| ());
-        self.budget.hold(chunk.into()).map_err(busy)
+        self.budget.hold(chunk.into()).map_err(|_| busy())
     }
 
     async fn write_to_file(&mut self, chunk: Bytes) -> io::Result<()> {
@@ -189,4 +193,9 @@ impl Spool {
         }
         Ok(())
     }
+}
+
+/// A region error, which makes clients repeat the read after a pause.
+fn busy() -> Error {
+    Error::region("too many large responses are under way; try again", |_| ())
 }
