@@ -69,6 +69,12 @@ fn tikvs_python_client_keeps_a_bank_through_faults() {
 }
 
 #[test]
+#[ignore = "needs tikv-client, grpcio-tools, redis-py"]
+fn large_responses_large_batches_and_stale_routes_lose_no_row() {
+    with_nodes("scans.py", &[]);
+}
+
+#[test]
 #[ignore = "takes minutes"]
 fn a_long_bank_keeps_its_sum() {
     with_nodes("bank.py", &["10"]);
