@@ -55,7 +55,7 @@ fn groups_come_and_go_by_ctl() {
     assert_eq!(config["shards"].as_array().unwrap().len(), 8);
     let first = json!({"shard": 1, "first-slot": 0, "last-slot": 2047, "group": 1});
     assert_eq!(config["shards"][0], first);
-    let address = cluster.nodes[2].client.to_string();
+    let address = format!("127.0.0.1:{}", cluster.nodes[2].client);
     assert_eq!(ctl_json(&cluster, "query")["addresses"]["3"], address);
     assert!(ctl_text(&cluster, "query --wide").contains(&format!(",{address}\n")));
     assert!(ctl_text(&cluster, "config 0").starts_with("config 0\n\nno groups\n"));
