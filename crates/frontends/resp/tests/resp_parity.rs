@@ -313,7 +313,8 @@ const KEYS: &str = r#"
     SCAN 0 TYPE list COUNT 1000
     SCAN x
     SCAN 1x
-    SCAN " 1"
+    SCAN " 0"
+    SCAN ""
     SCAN 18446744073709551616
     SCAN 0 COUNT 0
     SCAN 0 COUNT -1
