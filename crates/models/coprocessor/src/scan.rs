@@ -105,13 +105,14 @@ impl Scan {
 impl Column {
     fn new(info: &ColumnInfo) -> Result<Self, Error> {
         let is_handle = info.pk_handle || info.column_id == HIDDEN_HANDLE;
+        // The numbers are MySQL's.
         let value_type = match info.tp {
             _ if is_handle => Type::Int,
-            1..=3 | 8 | 9 | MYSQL_BIT => Type::Int,
+            1..=3 | 8 | 9 | 13 | MYSQL_BIT => Type::Int,
             4 | 5 => Type::Real,
-            6 => Type::Null,
             15 | 249..=254 => Type::Bytes,
-            other => return Err(Error::unsupported("column type", other)),
+            // TinySQL lets a table have decimals, dates and so on, but can store only NULL in them.
+            _ => Type::Null,
         };
         let mut column = Self {
             id: info.column_id,
@@ -134,7 +135,10 @@ impl Column {
         }
         Ok(match (row.cell(self.id), self.value_type) {
             (Cell::Absent, _) => self.default.borrowed(),
-            (Cell::Null, _) | (_, Type::Null) => Value::Null,
+            (Cell::Null, _) => Value::Null,
+            (Cell::Value(_), Type::Null) => {
+                return Err(Error::Data("a value has a type that is not supported"));
+            }
             (Cell::Value(cell), Type::Int) => self.int(row::int(cell, self.is_unsigned)?),
             (Cell::Value(cell), Type::Real) => Value::Real(datum::real(cell)?),
             (Cell::Value(cell), Type::Bytes) => Value::Bytes(cell.into()),

@@ -28,7 +28,6 @@ fn a_malformed_plan_is_refused_before_any_row() {
         ),
         (plan(&[scan()], 2), "output offset"),
         (plan(&vec![scan(); 17], 1), "at most 16 executors"),
-        (plan(&[table_scan(&columns(&[246]))], 1), "column type 246"),
         (
             plan(&[table_scan(&columns(&[BIGINT; 4097]))], 1),
             "at most 4096 columns",
@@ -101,6 +100,11 @@ fn a_malformed_pair_is_an_error() {
         (first_column(BIGINT), changed(27, 1), "offsets"),
         (first_column(BIGINT), changed(18, 3), "1, 2, 4 or 8"),
         (first_column(DOUBLE), changed(18, 4), "eight bytes"),
+        (
+            first_column(DECIMAL),
+            (key.clone(), value.clone()),
+            "not supported",
+        ),
         (
             first_column(BIGINT),
             (index_key(&[]), value.clone()),

@@ -16,6 +16,7 @@ pub(crate) const SELECT: u64 = 226;
 pub(crate) const BIGINT: i32 = 8;
 pub(crate) const DOUBLE: i32 = 5;
 pub(crate) const VARCHAR: i32 = 15;
+pub(crate) const DECIMAL: i32 = 246;
 pub(crate) const COUNT: i32 = 3001;
 pub(crate) const SUM: i32 = 3002;
 pub(crate) const MAX: i32 = 3005;

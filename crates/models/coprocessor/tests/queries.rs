@@ -124,6 +124,12 @@ fn functions_see_a_char_column_padded_if_the_flags_say_so() {
 }
 
 #[test]
+fn a_column_of_a_type_that_tinysql_cannot_store_reads_as_null() {
+    let plan = plan(&[table_scan(&columns(&[DECIMAL, DECIMAL]))], 2);
+    assert_eq!(query(&plan, [row(1, &[Null])]).unwrap().rows, [[Null, Null]]);
+}
+
+#[test]
 fn top_n_gives_the_start_of_a_stable_sort() {
     for seed in 0..50 {
         let mut rng = Rng::new(seed);

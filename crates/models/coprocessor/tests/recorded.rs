@@ -6,7 +6,7 @@ use std::process::Command;
 use bytes::Bytes;
 use prost::Message;
 use quorate_coprocessor::messages::{
-    ColumnStatistics, DagRequest, Executor, IndexStatistics, SelectResponse,
+    AnalyzeRequest, ColumnStatistics, DagRequest, Executor, IndexStatistics, SelectResponse,
 };
 use quorate_coprocessor::{ANALYZE, Error, Evaluation, QUERY};
 use serde_json::Value;
@@ -128,11 +128,7 @@ fn recorded_statistics_agree() {
     assert_eq!(calls.len(), 32);
     for call in calls {
         let (line, answers) = (call.line(), [call.run().unwrap(), call.expected()]);
-        if quorate_coprocessor::messages::AnalyzeRequest::decode(call.data())
-            .unwrap()
-            .tp
-            == 0
-        {
+        if AnalyzeRequest::decode(call.data()).unwrap().tp == 0 {
             let [ours, expected] = answers.map(|data| IndexStatistics::decode(data).unwrap());
             assert!(ours == expected, "line {line}: {ours:?}\n{expected:?}");
             continue;

@@ -57,5 +57,7 @@ impl Chunks {
             encode_varint(length as u64, answer);
         }
         answer.append(&mut self.rows);
+        // The buffer is not accounted for, so it must not keep the size of one long row.
+        self.rows.shrink_to(2 * CHUNK_BYTES);
     }
 }

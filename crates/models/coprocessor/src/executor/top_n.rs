@@ -96,7 +96,9 @@ impl TopN {
     /// Removes the first row in the order.
     pub(super) fn pop(&mut self) -> Option<Vec<Value<'static>>> {
         if !self.heap.is_empty() {
-            self.sorted = std::mem::take(&mut self.heap).into_sorted_vec().into_iter();
+            let mut entries = std::mem::take(&mut self.heap).into_vec();
+            entries.sort_unstable();
+            self.sorted = entries.into_iter();
         }
         self.sorted.next().map(|entry| entry.row)
     }
