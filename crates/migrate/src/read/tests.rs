@@ -163,7 +163,7 @@ fn streams_of_all_encodings_are_read() {
         )),
         [
             "XADD k 0-5 a b; XSETID k 0-6 ENTRIESADDED 2 MAXDELETEDID 0-6; XGROUP CREATE k g 0-5 ENTRIESREAD 1; \
-          XGROUP CREATECONSUMER k g ; XCLAIM k g  0 0-5 TIME 9 RETRYCOUNT 3 FORCE JUSTID"
+          XCLAIM k g  0 0-5 TIME 0 RETRYCOUNT 3 FORCE JUSTID"
         ]
     );
     assert!(

@@ -467,3 +467,26 @@ fn probes_and_changed_keys_come_back_as_they_were() {
         peer_round_trip(&PeerMessage::PubSub(Box::new(message)));
     }
 }
+
+#[test]
+fn an_event_with_fields_keeps_its_bytes() {
+    let event = Publication::FieldEvent {
+        database: 1,
+        event: "hdel".into(),
+        key: "k".into(),
+        fields: vec!["a".into(), "bc".into()],
+    };
+    let published = Published {
+        shard: ShardId(1),
+        term: Term(1),
+        index: Index(1),
+        wall_ms: 0,
+        is_late: false,
+        publications: vec![event],
+    };
+    let message = PeerMessage::PubSub(Box::new(PubSubMessage::Published(published)));
+    let mut out = Vec::new();
+    message.encode(&mut out);
+    assert!(out.ends_with(b"\x03\x01\x04hdel\x01k\x02\x01a\x02bc"));
+    peer_round_trip(&message);
+}

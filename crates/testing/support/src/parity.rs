@@ -122,7 +122,10 @@ pub fn is_alike(name: &str, ours: &Reply, theirs: &Reply, age: Duration) -> bool
                     1
                 };
                 let is_unfinished = [ours, theirs].iter().any(|page| page[0].texts() != ["0"]);
-                is_unfinished || sorted(&ours[1], together) == sorted(&theirs[1], together)
+                let [ours, theirs] = [ours, theirs].map(|page| sorted(&page[1], together));
+                is_unfinished
+                    || ours == theirs
+                    || name.eq_ignore_ascii_case("zscan") && has_same_floats(&ours, &theirs)
             }
             (Some(Rule::TimeLeft), ..) if (ours.kind(), theirs.kind()) == (b':', b':') => {
                 let [ours, theirs] =

@@ -157,6 +157,15 @@ impl Beside {
         loop {
             let mut page = self.ask(side, &command).texts();
             command[cursor] = page.remove(0);
+            // Redis writes a score with 17 digits if its set has ever been large.
+            for score in page
+                .iter_mut()
+                .skip(1)
+                .step_by(2)
+                .filter(|_| command[0] == "zscan")
+            {
+                *score = score.parse::<f64>().expect("a score").to_string();
+            }
             all.extend(page.chunks(width).map(<[_]>::to_vec));
             if command[cursor] == "0" {
                 return all;

@@ -53,3 +53,14 @@ fn small_collections_are_in_the_order_of_redis() {
         );
     }
 }
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn a_scan_writes_the_scores_of_a_large_set_with_all_digits() {
+    let mut beside = Beside::new(Resp::Two);
+    for number in 0..130 {
+        beside.run(&line(&format!("zadd z 0.9 m{number}")));
+        let scan = line("zscan z 0 count 1000 match m0");
+        assert_eq!(beside.ours.run(&scan, Resp::Two), beside.redis.run(&scan));
+    }
+}

@@ -4,6 +4,8 @@ mod bounds;
 pub(super) mod combine;
 pub(super) mod range;
 
+use std::cell::Cell;
+
 use bytes::Bytes;
 use quorate_proto::{ReplyWriter, double};
 use quorate_storage::engine::EngineError;
@@ -447,6 +449,9 @@ fn random(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
 fn scan_members(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     /// Redis returns a set of up to this many members in one page, by score.
     const ORDERED_MAX: u64 = 128;
+    /// It writes the scores of larger sets, and of those with a longer member, with 17 digits.
+    const SHORT_MEMBER_MAX: usize = 64;
+    let is_compact = Cell::new(false);
     let page = |keys: &Keys<'_, '_>, set: SortedSet, cursor, count| {
         if !keys.follows_redis_8() || cursor != 0 || set.len() > ORDERED_MAX {
             return set.members().page(keys, cursor, count);
@@ -457,6 +462,7 @@ fn scan_members(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWrite
         });
         let mut all: Vec<_> = all.collect::<Result<_, EngineError>>()?;
         all.sort_unstable_by(|a, b| a.0.total_cmp(&b.0).then_with(|| a.1.cmp(&b.1)));
+        is_compact.set(all.iter().all(|(_, member, _)| member.len() <= SHORT_MEMBER_MAX));
         Ok((
             0,
             all.into_iter()
@@ -464,12 +470,12 @@ fn scan_members(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWrite
                 .collect(),
         ))
     };
-    let text_of = if keys.follows_redis_8() {
-        double
-    } else {
-        decimal::with_17_digits
-    };
     scan::page(keys, args, reply, page, |score, reply| {
+        let text_of = if is_compact.get() {
+            double
+        } else {
+            decimal::with_17_digits
+        };
         reply.bulk(text_of(score_of(score).unwrap_or_default()).as_bytes());
         1
     })
