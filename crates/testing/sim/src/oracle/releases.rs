@@ -94,6 +94,8 @@ fn version_of(message: &PeerMessage) -> u16 {
         PeerMessage::FirstRegion(_) => Some(Feature::OrderedKeys),
         PeerMessage::Atomic(_) => Some(Feature::CrossShard),
         PeerMessage::CoalescedHeartbeat(_) => Some(Feature::Sleep),
+        PeerMessage::RecoverWithout { .. } => Some(Feature::RepairAfterChanges),
+        PeerMessage::Circuit(_) => Some(Feature::Relays),
         other if is_of_first_release(other) => None,
         _ => return CLUSTER_VERSION_MAX,
     };
@@ -129,6 +131,11 @@ fn version_of_pubsub(message: &PubSubMessage) -> u16 {
         M::Chained { .. } | M::Probe(_) | M::Echo(_) | M::Handover(_) | M::Changed { .. }
     ) {
         Feature::Probes.since()
+    } else if matches!(
+        message,
+        M::Ordered { .. } | M::ReceiptRequest(_) | M::Receipt(_) | M::EchoWithLease(_)
+    ) {
+        Feature::MessageOrder.since()
     } else {
         CLUSTER_VERSION_MAX
     }
