@@ -64,7 +64,9 @@ final class Check {
     }
     expect(1, client.scanPrefix(bytes("small")).size());
     expect(9000, client.scanPrefix(bytes("wide/")).size());
-    expect(2, client.batchGet(List.of(bytes("small"), bytes("absent"), bytes("wide/7/7"))).size());
+    // The client sorts the list that it is given.
+    List<ByteString> keys = new ArrayList<>(List.of(bytes("small"), bytes("absent"), bytes("wide/7/7")));
+    expect(2, client.batchGet(keys).size());
     client.deletePrefix(bytes("wide/"));
     expect(0, client.scanPrefix(bytes("wide/")).size());
   }
