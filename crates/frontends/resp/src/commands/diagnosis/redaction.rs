@@ -9,6 +9,12 @@ use crate::wire::Args;
 const OUTLINE_KEYS_MAX: usize = 3;
 const KEY_BYTES_MAX: usize = 128;
 
+const DIAGNOSIS_SETTINGS: [&str; 3] = [
+    "latency-monitor-threshold",
+    "slowlog-log-slower-than",
+    "slowlog-max-len",
+];
+
 /// At most `words_max` words, each cut at `bytes_max`, with Redis's notes on what is left out.
 pub(super) fn words(args: &Args, words_max: usize, bytes_max: usize) -> Vec<Vec<u8>> {
     let spec = table::resolve(args).ok();
@@ -37,6 +43,8 @@ fn public_words(spec: &CommandSpec, args: &Args) -> usize {
         "auth" => 1,
         "once" if write_of_once(spec, args).is_none() => 2,
         "acl" | "command" | "debug" | "hello" | "quorate" | "sentinel" => 2,
+        // The settings for diagnosis are numbers.
+        "config" if DIAGNOSIS_SETTINGS.iter().any(|name| args.is(2, name)) => 4,
         "config" => 3,
         _ => usize::MAX,
     }
@@ -99,4 +107,27 @@ pub(super) fn quote(word: &[u8], out: &mut String) {
         }
     }
     out.push('"');
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn config_set_shows_only_values_that_cannot_be_secrets() {
+        for (command, shown) in [
+            ("CONFIG SET slowlog-max-len 5", "CONFIG SET slowlog-max-len 5"),
+            (
+                "CONFIG SET requirepass sesame",
+                "CONFIG SET requirepass (redacted)",
+            ),
+            (
+                "CONFIG SET slowlog-max-len 5 requirepass sesame",
+                "CONFIG SET slowlog-max-len 5 (redacted) (redacted)",
+            ),
+        ] {
+            let args = Args::of(&Vec::from_iter(command.split(' ').map(bytes::Bytes::from)));
+            assert_eq!(words(&args, 32, 128).join(&b' '), shown.as_bytes());
+        }
+    }
 }
