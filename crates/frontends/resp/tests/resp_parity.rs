@@ -1,6 +1,6 @@
 //! Fixed lists of commands, sent to a real Redis and to a session. The replies are compared byte for byte.
 //!
-//! The tests that need `redis-server` in the path are ignored by default; `.ci/run outside` runs them.
+//! The tests that need Redis 8 (`QUORATE_REDIS_8`) are ignored by default; `.ci/run outside` runs them.
 
 use quorate_testing::resp::encode;
 

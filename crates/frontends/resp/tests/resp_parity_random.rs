@@ -1,6 +1,6 @@
 //! Random commands, sent to a real Redis and to a session. Their replies are compared byte by byte.
 //!
-//! Needs `redis-server` in the path, as `resp_parity.rs` does. `QUORATE_PARITY_COMMANDS` sets the number of commands
+//! Needs Redis 8, as `resp_parity.rs` does. `QUORATE_PARITY_COMMANDS` sets the number of commands
 //! per protocol (default 5000), and `QUORATE_PARITY_SEED` the seed.
 
 use quorate_testing::resp::encode;

@@ -7,7 +7,7 @@ use quorate_storage::engine::EngineError;
 
 use super::codec::{CONSUMER, Decoder, GROUP, OWNED, PENDING, counted};
 use super::queue::Queue;
-use super::{Id, NAME_BYTES_MAX, Stream};
+use super::{History, Id, NAME_BYTES_MAX, Stream};
 use crate::keys::Keys;
 
 /// A consumer group.
@@ -145,6 +145,23 @@ fn row_of(group: &[u8]) -> Vec<u8> {
 }
 
 impl Stream {
+    /// How many entries a group has yet to read, if that is known without counting, by the rules of Redis 8.
+    pub(crate) fn lag_of(&self, group: &Group) -> Option<i64> {
+        let History {
+            deleted_id, added, ..
+        } = self.history;
+        let Some(first) = self.entries.first().filter(|_| added != 0) else {
+            return Some(0);
+        };
+        if group.last_id < first && deleted_id < first {
+            return Some(self.entries.len().cast_signed());
+        }
+        let read = group
+            .read
+            .filter(|_| deleted_id == Id::ZERO || deleted_id < group.last_id);
+        Some(added.wrapping_sub(read.or_else(|| self.added_through(group.last_id))?))
+    }
+
     pub(crate) fn group_count(&self) -> u64 {
         self.group_count
     }

@@ -18,6 +18,7 @@ mod gap;
 mod groups;
 mod id;
 mod idempotence;
+mod idempotence_settings;
 mod index;
 mod pending;
 mod pieces;
@@ -42,7 +43,8 @@ use crate::txn::Order;
 pub(crate) use codec::NAME_BYTES_MAX;
 pub(crate) use groups::{Consumer, Group};
 pub(crate) use id::Id;
-pub(crate) use idempotence::{Idempotence, Message};
+pub(crate) use idempotence::Message;
+pub(crate) use idempotence_settings::Idempotence;
 pub(crate) use pending::Delivery;
 pub use pieces::Piece;
 
@@ -232,23 +234,6 @@ impl Stream {
     pub(crate) fn is_unbroken_from(&self, id: Id) -> bool {
         let deleted_id = self.history.deleted_id;
         (deleted_id == Id::ZERO || deleted_id < id) && self.entries.first() <= Some(id)
-    }
-
-    /// How many entries a group has yet to read, if that is known without counting, by the rules of Redis 8.
-    pub(crate) fn lag_of(&self, group: &Group) -> Option<i64> {
-        let History {
-            deleted_id, added, ..
-        } = self.history;
-        let Some(first) = self.entries.first().filter(|_| added != 0) else {
-            return Some(0);
-        };
-        if group.last_id < first && deleted_id < first {
-            return Some(self.entries.len().cast_signed());
-        }
-        let read = group
-            .read
-            .filter(|_| deleted_id == Id::ZERO || deleted_id < group.last_id);
-        Some(added.wrapping_sub(read.or_else(|| self.added_through(group.last_id))?))
     }
 
     /// How many entries were added up to this id, if that is known without counting.
