@@ -3,6 +3,9 @@
 All servers have TLS and a password. The ports are fixed and the firewall is changed, so this needs a network namespace of its own.
 """
 
+import os
+import re
+import shlex
 import signal
 import subprocess
 from contextlib import ExitStack, suppress
@@ -17,6 +20,8 @@ NUMBERS = [1, 2, 3]
 BASE = 7000
 SENTINEL_BASE = BASE + 300
 PASSWORD = "sesame"
+# With `--schedule off`, this node leads shard 1, which has the databases from 1 on.
+LEADER = 2
 FAULTS = {
     "kill": "gets kill -9",
     "stop": "gets SIGSTOP",
@@ -58,31 +63,47 @@ class Machines:
         return int(address[1]) - BASE if address else 0
 
     def start_quorate(self, quorate: str, sentinel_on_client_port: bool) -> int:
-        """Returns the number of the master. It also leads the shard of the databases from 1 on, which is the worst case."""
+        """Returns the number of the master. It also leads the clients' shard, so they must wait for an election too."""
         nodes = self.stack.enter_context(Nodes(BASE))
-        for number in NUMBERS:
+
+        def start(number: int) -> None:
             nodes.flags = ["--requirepass", PASSWORD, "--schedule", "off"]
             nodes.flags += ["--tls-cert", self.files / "node.crt", "--tls-key", self.files / "node.key"]
             if not sentinel_on_client_port:
                 nodes.flags += ["--sentinel-listen", f"127.0.0.1:{SENTINEL_BASE + number}"]
             nodes.start(*self.launcher(number), quorate, only=number)
-            self.processes[number].append(nodes.processes[number])
+            self.processes[number] = [nodes.processes[number]]
+
+        def leader_is_master() -> bool:
+            """A leadership that is transferred returns, so the master is moved instead, by a restart."""
+            master = until("all Sentinels name one master", self.agreed_master)
+            if master != LEADER:
+                nodes.processes[master].terminate()
+                nodes.processes[master].wait()
+                until("another node is master", lambda: self.master_named_by(SENTINEL_BASE + LEADER) not in (0, master))
+                start(master)
+                nodes.wait_ready()
+            return master == LEADER
+
+        for number in NUMBERS:
+            start(number)
         nodes.wait_ready()
         if sentinel_on_client_port:
-            # There each node names itself, and clients take the first.
-            self.sentinel_ports, master = [BASE + number for number in NUMBERS], 1
+            # There each node names itself, and clients take the first in their list.
+            self.sentinel_ports = [BASE + number for number in NUMBERS]
         else:
-            master = until("all Sentinels name one master", self.agreed_master)
-        transfer = [quorate, "ctl", "transfer", "1", str(master), "--cacert", str(self.files / "ca.crt")]
-        subprocess.check_output([*transfer, "--endpoints", f"rediss://:{PASSWORD}@127.0.0.1:{BASE + master}"])
-        return master
+            until(f"node {LEADER} is master", leader_is_master)
+        shards = [quorate, "ctl", "shards", "--cacert", str(self.files / "ca.crt")]
+        shards += ["--endpoints", f"rediss://:{PASSWORD}@127.0.0.1:{BASE + LEADER}"]
+        until(f"node {LEADER} leads shard 1", lambda: re.search(rf"(?m)^1 +0-\d+ +{LEADER} ", subprocess.getoutput(shlex.join(shards))))
+        return LEADER
 
     def agreed_master(self) -> int:
         named = set(map(self.master_named_by, self.sentinel_ports))
         return named.pop() if len(named) == 1 else 0
 
     def start_redis(self, down_after_ms: int) -> int:
-        """Each machine has a Redis and a Sentinel. Returns the number of the master."""
+        """Each machine has a Redis and a Sentinel, both the program in QUORATE_REDIS_8. Returns the number of the master."""
         master = f"127.0.0.1 {BASE + 1}"
         for number in NUMBERS:
             settings = [f"masterauth {PASSWORD}", "repl-diskless-sync-delay 0", f"replicaof {master}" * (number > 1)]
@@ -105,7 +126,7 @@ class Machines:
         common += [f"tls-cert-file {self.files}/node.crt", f"tls-key-file {self.files}/node.key", f"tls-ca-cert-file {self.files}/ca.crt"]
         common += ["tls-auth-clients no", "tls-replication yes"]
         (directory / "conf").write_text("\n".join(common + settings))
-        process = subprocess.Popen([*self.launcher(number), "redis-server", directory / "conf", *flags])
+        process = subprocess.Popen([*self.launcher(number), os.environ["QUORATE_REDIS_8"], directory / "conf", *flags])
         self.stack.callback(process.wait)
         self.stack.callback(process.kill)
         self.processes[number].append(process)

@@ -1,21 +1,25 @@
 package clients;
 
+import io.lettuce.core.resource.DefaultEventLoopGroupProvider;
+import jakarta.servlet.http.HttpSession;
 import java.net.CookieManager;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
+import java.util.UUID;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.Collectors;
-import jakarta.servlet.http.HttpSession;
 import org.springframework.boot.Banner;
 import org.springframework.boot.WebApplicationType;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.boot.builder.SpringApplicationBuilder;
+import org.springframework.boot.data.redis.autoconfigure.ClientResourcesBuilderCustomizer;
 import org.springframework.cache.annotation.CacheEvict;
 import org.springframework.cache.annotation.Cacheable;
 import org.springframework.cache.annotation.EnableCaching;
 import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Import;
 import org.springframework.data.redis.core.RedisCallback;
 import org.springframework.data.redis.core.StringRedisTemplate;
@@ -27,13 +31,24 @@ import org.springframework.web.bind.annotation.RestController;
 /** A Spring Boot application with a cache and HTTP sessions. One instance of it runs for each node. */
 final class SpringProgram implements Main.Program {
     private static final int ROUNDS = 200;
-    /** Spring evicts on a second connection and does not wait for the reply, so a read may arrive first, on Redis too. */
     private static final int STALE_MAX = 10;
 
     @EnableAutoConfiguration
     @EnableCaching
     @Import({Prices.class, Visits.class})
     static class Application {}
+
+    /**
+     * Spring evicts on a second connection, and does not wait for the reply. By default each connection has its own thread, so on
+     * a busy machine the next read often leaves the client first, and is stale on Redis too. With one thread for both, the
+     * eviction leaves first, and a stale read is the server's fault.
+     */
+    static class OneThread {
+        @Bean
+        ClientResourcesBuilderCustomizer oneThread() {
+            return resources -> resources.eventLoopGroupProvider(new DefaultEventLoopGroupProvider(1));
+        }
+    }
 
     static class Prices {
         @Cacheable(cacheNames = "prices", key = "#item")
@@ -93,22 +108,33 @@ final class SpringProgram implements Main.Program {
         var prices = instance.getBean(Prices.class);
         var redis = instance.getBean(StringRedisTemplate.class);
         String port = instance.getEnvironment().getProperty("spring.data.redis.port");
+        var oneThread = application().sources(OneThread.class).web(WebApplicationType.NONE);
+        try (var ordered = oneThread.properties("spring.data.redis.port=" + port).run()) {
+            int stale = staleReads(ordered);
+            System.out.printf("port %s: of %d reads after an eviction, %d were stale with one thread, and %d by default%n",
+                    port, ROUNDS, stale, staleReads(instance));
+            Expect.equal("at most " + STALE_MAX + " stale reads", true, stale <= STALE_MAX);
+        }
+        Expect.eventually("all entries are evicted", 0, () -> {
+            prices.clear();
+            return redis.keys("prices::*").size();
+        });
+    }
+
+    private static int staleReads(ConfigurableApplicationContext instance) throws Exception {
+        var prices = instance.getBean(Prices.class);
+        var redis = instance.getBean(StringRedisTemplate.class);
         var database = new AtomicInteger();
         int stale = 0;
         for (int round = 0; round < ROUNDS; round++) {
-            String item = port + "-" + round;
+            String item = UUID.randomUUID().toString();
             prices.get(item, database);
             Expect.eventually("a result is cached", true, () -> redis.hasKey("prices::" + item));
             Expect.equal("the cache answers", round, prices.get(item, new AtomicInteger(-1)));
             prices.set(item, database, round + 1);
             stale += prices.get(item, database) == round + 1 ? 0 : 1;
         }
-        System.out.printf("port %s: %d of %d reads after an eviction were stale%n", port, stale, ROUNDS);
-        Expect.equal("at most " + STALE_MAX + " stale reads", true, stale <= STALE_MAX);
-        Expect.eventually("all entries are evicted", 0, () -> {
-            prices.clear();
-            return redis.keys("prices::*").size();
-        });
+        return stale;
     }
 
     private static String get(HttpClient browser, ConfigurableApplicationContext instance, String path) throws Exception {
