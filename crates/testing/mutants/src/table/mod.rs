@@ -43,6 +43,7 @@ mod zones;
 /// - `holds`: the scenes of holds, jobs and the fast path, `crates/cluster/store/tests/store`
 /// - `databases`: a database gets a shard of its own, `crates/testing/sim/tests/lab/databases.rs`
 /// - `key-spaces`: ordered shards begin, split, move and are repaired, `crates/testing/sim/tests/lab/key_spaces.rs`
+/// - `locks`: pushed commits, rollbacks without keys and deadlocks, `crates/testing/sim/tests/lab/locks.rs`
 /// - `log`: the Raft log on a disk that loses power, `crates/replication/storage/tests/log_power_loss.rs`
 /// - `recovery`: shards that lost their majority for ever, `crates/testing/sim/tests/lab/lost_majority.rs` and `left_behind.rs`
 /// - `scenes`: races of scripts, waits, messages and watches, `crates/testing/sim/tests/queues`
@@ -52,7 +53,7 @@ mod zones;
 /// - `timing`: a node with other timing than the rest, `crates/testing/sim/tests/timing.rs`
 /// - `workers`: a store's workers and their logs, `crates/testing/sim/tests/workers.rs` and `crates/replication/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/testing/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 16] = [
+pub const COMPONENT_SUITES: [&str; 17] = [
     "batches",
     "core",
     "databases",
@@ -60,6 +61,7 @@ pub const COMPONENT_SUITES: [&str; 16] = [
     "health",
     "holds",
     "key-spaces",
+    "locks",
     "log",
     "recovery",
     "scenes",
