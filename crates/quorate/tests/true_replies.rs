@@ -104,7 +104,7 @@ fn sessions_and_waits_go_by_the_user_on_every_node() {
 fn each_call_is_counted_once_as_what_it_was() {
     let cluster = Cluster::alone_with(&["--workers", "4"]);
     let commands = "RPUSH l a; RPUSH l; HGET l f; INCR l; INCRBY l x; MULTI; LRANGE l 0 0; SADD l a; LLEN l; EXEC; \
-                    MULTI; LLEN l; WAIT 0 0; EXEC; BZPOPMIN l 0; EVAL \"return redis.call('zcard', 'l')\" 1 l; AUTH no body";
+                    MULTI; LLEN l; HLEN; EXEC; BZPOPMIN l 0; EVAL \"return redis.call('zcard', 'l')\" 1 l; AUTH no body";
     let mut lines = [0, 0, 1, 1].map(|database| Line::open(&cluster, 0, database));
     for line in &mut lines {
         line.send(&commands.replace("; ", "\r\n"));
@@ -122,7 +122,7 @@ fn each_call_is_counted_once_as_what_it_was() {
         ("lrange", 8, 0, 0),
         ("sadd", 8, 0, 8),
         ("llen", 8, 0, 0),
-        ("wait", 0, 8, 0),
+        ("hlen", 0, 8, 0),
         ("exec", 16, 0, 8),
         ("bzpopmin", 8, 0, 8),
         ("eval", 8, 0, 8),
