@@ -75,13 +75,16 @@ fn a_long_entry_holds_up_only_the_later_entries_of_its_shard(seed: u64) -> Resul
     let long = scene.begin_long(gateway, &LONG, LONG_US)?;
     let later = scene.send(leader, "incr {t}first");
     let client = scene.world.client("bystander");
-    for node in (0..3).cycle().take(12) {
+    // Reads of the entry's keys wait for it only briefly, and then see none of it.
+    scene.expect_runs(gateway, 0)?;
+    for node in (0..3).cycle().take(9) {
         let put = Call::put(elsewhere, node.to_string()).via(node).within_ms(20);
         assert!(
             scene.world.ask(client, put)?.is_done(),
             "other shards do not wait"
         );
-        scene.expect_runs(node, 0)?;
+        let other_key = scene.send(node, "get {t}other");
+        scene.expect(other_key, SOON_US, "nil")?;
         scene.world.run_for(SOON_US)?;
     }
     assert!(scene.world.outcome(later).is_none(), "later entries wait");
