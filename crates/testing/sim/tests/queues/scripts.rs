@@ -27,12 +27,13 @@ scenes! {
 fn a_script_sees_the_writes_before_it_and_those_behind_it_wait(seed: u64) -> Result<(), Violation> {
     let mut scene = Scene::new(seed)?;
     let [leader, follower, _] = scene.nodes;
-    scene.world.set_round_us(300 * MILLISECOND);
+    scene.world.set_round_us(250 * MILLISECOND);
     let tickets = scene.pipeline(follower, ["incr {t}n", COUNT, "incr {t}n", "get {t}n"]);
     scene.world.run_for(SOON_US)?;
-    // A read of another connection does not wait.
-    let read = scene.send(leader, "get {t}n");
-    scene.expect(read, SOON_US, "1")?;
+    // A read of another connection waits only if it is of the script's key.
+    let [other_key, same_key] = ["get {t}other", "get {t}n"].map(|read| scene.send(leader, read));
+    scene.expect(other_key, SOON_US, "nil")?;
+    scene.expect(same_key, SECOND, "3")?;
     for (ticket, reply) in tickets.into_iter().zip(["1", "2", "3", "3"]) {
         scene.expect(ticket, SECOND, reply)?;
     }
