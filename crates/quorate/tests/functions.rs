@@ -45,6 +45,11 @@ fn transcript(mut stream: impl Read + Write, lines: &str) -> String {
     stream.write_all(format!("{lines}QUIT\n").as_bytes()).unwrap();
     let mut replies = Vec::new();
     stream.read_to_end(&mut replies).unwrap();
+    // A dump ends with its format's version and a checksum of it. Quorate writes version 10, and Redis 8 version 14.
+    let is_footer = |bytes: &[u8]| matches!(bytes, [10 | 14, 0, .., b'\r', b'\n']);
+    while let Some(at) = replies.windows(12).position(is_footer) {
+        replies.drain(at..at + 10);
+    }
     // What comes before is of HELLO.
     String::from_utf8_lossy(&replies)
         .split_once("+PONG")

@@ -276,7 +276,7 @@ def what_is_too_large_or_malformed_is_refused():
     assert "262144 keys" in fails("INVALID_ARGUMENT", tikv.RawBatchDelete, keys=[b""] * 300_000)
     assert "too large" in fails("OUT_OF_RANGE", tiny.RawPut, value=bytes(17 << 20))
     fails("INVALID_ARGUMENT", tiny.channel.unary_unary("/tinykvpb.TinyKv/RawGet"), b"\x12\x7f")
-    fails("UNIMPLEMENTED", tiny.channel.unary_unary("/tinykvpb.TinyKv/Coprocessor"), b"")
+    fails("UNIMPLEMENTED", tiny.channel.unary_unary("/tinykvpb.TinyKv/Snapshot"), b"")
     fails("OUT_OF_RANGE", tikv.BatchCommands, [{"requests": [{"RawPut": {"value": bytes(17 << 20)}}]}])
     fails("OUT_OF_RANGE", Service("health.Health", cluster.address("raw")).Check, service="x" * 999)
 

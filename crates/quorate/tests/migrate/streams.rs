@@ -70,16 +70,17 @@ fn same(client: &mut Client, wanted: &[Reply], what: &str) {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn streams_come_and_go_with_their_groups() {
     let cluster = Cluster::alone_with(&["--frame-bytes-max", "64KiB"]);
     let mut client = cluster.client(0);
     until("the node has streams", || {
         ask(&mut client, "XLEN none") == Reply::Int(0)
     });
+    let program = std::env::var("QUORATE_REDIS_8").unwrap();
     let (source, back) = (
-        Redis::start(&[]),
-        Redis::start(&["--sanitize-dump-payload", "yes"]),
+        Redis::start_of(&program, &[]),
+        Redis::start_of(&program, &["--sanitize-dump-payload", "yes"]),
     );
     assert_eq!(
         source
