@@ -83,6 +83,10 @@ final class SpringProgram implements Main.Program {
     @Override
     public void check(int firstPort, int otherPort) throws Exception {
         var instances = Main.PORTS.stream().map(port -> application().properties("spring.data.redis.port=" + port).run()).toList();
+        // A JVM that is still compiling delays its own threads, which would count against the first node.
+        for (int round = 0; round < 3; round++) {
+            staleReads(instances.get(0));
+        }
         for (var instance : instances) {
             cache(instance);
         }
