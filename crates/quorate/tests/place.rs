@@ -57,6 +57,7 @@ fn groups_come_and_go_by_ctl() {
     assert_eq!(config["shards"][0], first);
     let address = format!("127.0.0.1:{}", cluster.nodes[2].client);
     assert_eq!(ctl_json(&cluster, "query")["addresses"]["3"], address);
+    assert_eq!(ctl_json(&cluster, "config 1").get("addresses"), None);
     assert!(ctl_text(&cluster, "query --wide").contains(&format!(",{address}\n")));
     assert!(ctl_text(&cluster, "config 0").starts_with("config 0\n\nno groups\n"));
     for (words, why) in [

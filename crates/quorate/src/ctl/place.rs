@@ -244,15 +244,19 @@ fn config(target: &Target, num: Option<u64>, format: Format) -> Result<(), Failu
     if let Some(num) = num.filter(|num| *num != found) {
         eprintln!("quorate: there is no config {num}; the newest is {found}");
     }
-    let addresses = match format {
-        Format::Short => Row::new(),
-        Format::Wide | Format::Json => addresses(target),
-    };
     if format == Format::Json {
-        config.insert("addresses".to_owned(), addresses.into());
+        // A numbered config never changes, and scripts may compare it whole. Addresses do change.
+        if num.is_none() {
+            config.insert("addresses".to_owned(), addresses(target).into());
+        }
         println!("{:#}", Value::Object(config));
         return Ok(());
     }
+    let addresses = if format == Format::Wide {
+        addresses(target)
+    } else {
+        Row::new()
+    };
     println!("config {found}");
     let number = |row: &Row, name: &'static str| (name, cell(row.number(name)));
     let groups = config.rows("groups").into_iter();
