@@ -426,8 +426,9 @@ impl ClientSession {
 
     /// Handles a CLIENT UNBLOCK from another client. Returns whether this connection was blocked.
     pub(crate) fn unblock(&mut self, with_error: bool, ctx: &mut ClientContext<'_>) -> bool {
-        let only_waits = self.only_waits();
-        let Some(blocking) = self.blocking.as_mut().filter(|_| only_waits) else {
+        // A command that has yet to begin its first wait counts as blocked, or it would wait on after this call.
+        let is_woken = |on: &BlockedOn| matches!(on, BlockedOn::Keys(blocked) if blocked.is_woken());
+        let Some(blocking) = self.blocking.as_mut().filter(|blocking| !is_woken(&blocking.on)) else {
             return false;
         };
         blocking.is_refused = with_error;
