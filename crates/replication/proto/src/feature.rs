@@ -11,7 +11,7 @@ pub const CLUSTER_VERSION_MIN: u16 = 1;
 
 /// The newest cluster version that this build supports. It is also its newest peer protocol version, which is how other
 /// nodes learn what it supports.
-pub const CLUSTER_VERSION_MAX: u16 = 13;
+pub const CLUSTER_VERSION_MAX: u16 = 14;
 
 /// A feature that requires a minimum cluster version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -89,6 +89,16 @@ pub enum Feature {
     /// Nodes with a Sentinel port agree on a master, which any two stores that support it do before the switch. Rules of
     /// users can name `SENTINEL`.
     SentinelMaster,
+    /// Pipelined commands that must keep their order travel as one request.
+    GatheredPipelines,
+    /// The requests that a node sends to a shard together share a message, and writes share a log entry.
+    SharedEntries,
+    /// A shard runs commands on keys of several slots by itself, if it has all of them.
+    OneShardCommands,
+    /// Read-only scripts are served as reads.
+    ReadOnlyScripts,
+    /// Shards filter the keys that a cross-shard transaction lists, and send what its commands are likely to read.
+    FetchesAtShards,
 }
 
 impl Feature {
@@ -131,6 +141,11 @@ impl Feature {
             | Feature::ShardClocks
             | Feature::MessageOrder => 12,
             Feature::TikvTransactions | Feature::Redis8Behavior | Feature::SentinelMaster => 13,
+            Feature::GatheredPipelines
+            | Feature::SharedEntries
+            | Feature::OneShardCommands
+            | Feature::ReadOnlyScripts
+            | Feature::FetchesAtShards => 14,
         }
     }
 }
