@@ -32,6 +32,7 @@ mod panics;
 mod progress;
 mod quiet;
 mod stage;
+mod trips;
 
 pub(crate) fn all() -> Vec<fn(u64) -> Played> {
     [
@@ -44,6 +45,7 @@ pub(crate) fn all() -> Vec<fn(u64) -> Played> {
         links::SCENES,
         panics::SCENES,
         clocks::SCENES,
+        trips::SCENES,
     ]
     .concat()
 }

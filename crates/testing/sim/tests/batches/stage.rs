@@ -22,6 +22,9 @@ const SHARD_C: u64 = 2;
 
 pub(super) const INCREMENT: &str = "multi; incr a; incr b; exec";
 
+/// The round trip between two nodes in [`Stage::count_trips`].
+const TRIP_US: u64 = 40 * MILLISECOND;
+
 pub(super) struct Stage {
     pub(super) world: World,
     /// The coordinator's shard.
@@ -76,6 +79,14 @@ pub(super) fn expect(seen: &str, allowed: &str) -> Played {
 impl Stage {
     pub(super) fn new(seed: u64) -> Result<Self, Violation> {
         Self::of(Setup::new(3), seed)
+    }
+
+    /// A cluster for [`Stage::count_trips`]: with a node's default timeouts, and a quick, steady network and disk.
+    pub(super) fn steady(mut setup: Setup, seed: u64) -> Result<Self, Violation> {
+        setup = setup.ticks(50, 2, 10);
+        setup.plan.net.delay_us_max = setup.plan.net.delay_us_min;
+        setup.plan.disk.sync_us_max = setup.plan.disk.sync_us_min;
+        Self::of(setup, seed)
     }
 
     pub(super) fn of(mut setup: Setup, seed: u64) -> Result<Self, Violation> {
@@ -216,6 +227,23 @@ impl Stage {
             MessageKind::AppendResponse if is_raft_of(passing, shard) => Verdict::Delay(ms * MILLISECOND),
             _ => Verdict::Pass,
         })
+    }
+
+    /// Runs `work` while each message between nodes is delayed. Returns its result, and how many round trips it took,
+    /// rounded to the nearest. The delay is long beside the simulated disks and scripts, so these hardly count.
+    pub(super) fn count_trips<T>(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Result<T, Violation>,
+    ) -> Result<(T, u64), Violation> {
+        let delay = self.world.filter(|_| Verdict::Delay(TRIP_US / 2));
+        self.world.run_for(4 * TRIP_US)?;
+        let began_us = self.world.now_us();
+        let result = work(self)?;
+        let trips = (self.world.now_us() - began_us + TRIP_US / 2) / TRIP_US;
+        self.world.run_for(4 * TRIP_US)?;
+        self.world.unfilter(delay);
+        self.world.run_for(TRIP_US)?;
+        Ok((result, trips))
     }
 
     pub(super) fn end(mut self) -> Played {
