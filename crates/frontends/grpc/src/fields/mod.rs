@@ -21,7 +21,8 @@ use crate::errors::Error;
 use crate::session::{Session, Unknown};
 use crate::status::malformed;
 
-/// Limits a packed list of numbers, which takes up to eight times as much memory once decoded.
+/// Limits all lists of numbers in a request together, because they take up to eight times as much memory once decoded.
+/// A limit for each would not do: a list may come in any number of parts, which the decoder joins.
 const NUMBERS_BYTES_MAX: usize = 1 << 20;
 
 /// A message that has an entry in the table. A method whose request has none does not compile.
@@ -53,10 +54,19 @@ enum Verdict {
     ClusterId,
     /// A number, or a list of numbers. These values are served, and the others are refused for this reason.
     Only(&'static [u64], &'static str),
-    /// Ignoring the field gives a correct answer, for this reason.
+    /// Ignoring the field gives a correct answer, for this reason. Its content is not checked, so it must not be decoded
+    /// into a list.
     Harmless(#[cfg_attr(not(test), allow(dead_code, reason = "it is for the manual"))] &'static str),
     /// A request that sets the field is refused, for this reason.
     Refused(&'static str),
+}
+
+/// What the check has found in a request so far, at all levels of nesting.
+#[derive(Default)]
+struct Seen {
+    /// The message and the number of the first unknown field.
+    unknown: Option<(&'static str, u32)>,
+    numbers_bytes: usize,
 }
 
 /// Why a request is not passed to its handler.
@@ -69,9 +79,9 @@ pub(crate) enum Rejected {
 impl Fields {
     /// Checks an encoded message, and reports its first unknown field to the node.
     pub(crate) fn check(&self, session: &Session, message: &[u8]) -> Result<(), Rejected> {
-        let mut unknown = None;
-        let checked = self.walk(message, &|| session.node.map().cluster, &mut unknown);
-        if let Some((message, number)) = unknown {
+        let mut seen = Seen::default();
+        let checked = self.walk(message, &|| session.node.map().cluster, &mut seen);
+        if let Some((message, number)) = seen.unknown {
             let name = format!("field {number} of {message}");
             session.node.count_unknown(Unknown::Field, &name);
         }
@@ -79,24 +89,24 @@ impl Fields {
     }
 
     /// The table has no cycles, so it bounds the depth of the recursion.
-    fn walk(
-        &self,
-        mut message: &[u8],
-        cluster: &dyn Fn() -> u64,
-        unknown: &mut Option<(&'static str, u32)>,
-    ) -> Result<(), Rejected> {
+    fn walk(&self, mut message: &[u8], cluster: &dyn Fn() -> u64, seen: &mut Seen) -> Result<(), Rejected> {
         while !message.is_empty() {
             let (number, value) = take_field(&mut message)?;
             let Some((name, verdict)) = self.find(number) else {
-                unknown.get_or_insert((self.message, number));
+                seen.unknown.get_or_insert((self.message, number));
                 continue;
             };
             let refused = |why: &str| Err(Rejected::Refused(format!("{why} ({}.{name})", self.message)));
+            seen.numbers_bytes += match (verdict, value) {
+                (Verdict::Numbers | Verdict::Only(..), Value::Bytes(list)) => list.len(),
+                (Verdict::Numbers, Value::Number(_)) => 1,
+                _ => 0,
+            };
+            if seen.numbers_bytes > NUMBERS_BYTES_MAX {
+                return refused("the lists of numbers in a request may have at most 1 MiB");
+            }
             match (verdict, value) {
-                (Verdict::Nested(fields), Value::Bytes(inner)) => fields.walk(inner, cluster, unknown)?,
-                (Verdict::Numbers, Value::Bytes(list)) if list.len() > NUMBERS_BYTES_MAX => {
-                    return refused("a list of numbers may have at most 1 MiB");
-                }
+                (Verdict::Nested(fields), Value::Bytes(inner)) => fields.walk(inner, cluster, seen)?,
                 (Verdict::ClusterId, Value::Number(id @ 1..)) if id != cluster() => {
                     return refused(&format!("this is cluster {}, not {id}", cluster()));
                 }

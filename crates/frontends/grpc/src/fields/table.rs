@@ -78,7 +78,11 @@ table! {
         1 id, 3 role, 4 is_witness: Harmless("a store has one replica of a region");
     }
     kvrpcpb.KeyRange { 1 start_key, 2 end_key: Served; }
-    kvrpcpb.KvPair { 2 key, 3 value: Served; 1 error, 4 commit_ts: Harmless("they mean something only in a response"); }
+    kvrpcpb.KvPair {
+        2 key, 3 value: Served;
+        4 commit_ts: Harmless("it means something only in a response");
+        1 error: Refused("only a response can have an error");
+    }
 
     tikvpb.BatchCommandsRequest { 1 requests: Served; 2 request_ids: Numbers; 3 client_send_time_ns: TRACING; }
 

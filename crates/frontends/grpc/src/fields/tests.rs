@@ -1,6 +1,6 @@
 //! Tests of the table of fields and of its enforcement. One of them generates the manual's page.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::fs;
 
@@ -30,8 +30,8 @@ fn nested(field: u32, value: &[u8]) -> Vec<u8> {
 
 /// `served`, the unknown field, the refusal or `malformed`.
 fn outcome(fields: &Fields, message: &[u8]) -> String {
-    let mut unknown = None;
-    match (fields.walk(message, &|| CLUSTER, &mut unknown), unknown) {
+    let mut seen = Seen::default();
+    match (fields.walk(message, &|| CLUSTER, &mut seen), seen.unknown) {
         (Ok(()), None) => "served".to_owned(),
         (Ok(()), Some((message, number))) => format!("{number} of {message}"),
         (Err(Rejected::Refused(why)), _) => why,
@@ -65,17 +65,13 @@ fn each_kind_of_verdict_is_enforced_at_any_depth() {
             nested(1, &nested(38, &[])),
             "(kvrpcpb.Context.keyspace_identity)",
         ),
-        (
-            get,
-            nested(1, &nested(13, &vec![1; NUMBERS_BYTES_MAX + 1])),
-            "(kvrpcpb.Context.resolved_locks)",
-        ),
         (get, nested(1, &nested(3, &number(9, 1))), "9 of metapb.Peer"),
         (
             get,
             [number(50, 1), context(21, 3)].concat(),
             "(kvrpcpb.Context.api_version)",
         ),
+        (put, nested(2, &nested(1, &[])), "(kvrpcpb.KvPair.error)"),
         (put, nested(6, &[0, 0]), "served"),
         (put, nested(6, &[0, 1]), "a TTL (kvrpcpb.RawBatchPutRequest.ttls)"),
         (put, number(6, 1), "a TTL (kvrpcpb.RawBatchPutRequest.ttls)"),
@@ -96,6 +92,21 @@ fn each_kind_of_verdict_is_enforced_at_any_depth() {
     ] {
         let found = outcome(fields, &message);
         assert!(found.ends_with(expected), "{found}, not {expected}");
+    }
+}
+
+#[test]
+fn numbers_are_limited_however_they_are_divided() {
+    let half = vec![0; NUMBERS_BYTES_MAX / 2];
+    let full = [nested(1, &nested(13, &half)), nested(1, &nested(22, &half))].concat();
+    assert_eq!(outcome(RawBatchPutRequest::FIELDS, &full), "served");
+    for more in [
+        nested(1, &nested(13, &[1])),
+        nested(1, &number(13, 1)),
+        nested(6, &[0]),
+    ] {
+        let found = outcome(RawBatchPutRequest::FIELDS, &[&full[..], &more].concat());
+        assert!(found.contains("at most 1 MiB"), "{more:?}: {found}");
     }
 }
 
@@ -136,14 +147,15 @@ fn a_damaged_request_is_malformed_whenever_a_field_is_cut() {
     }
 }
 
-/// The numbers and names of a message's fields in our proto files.
-fn declared(message: &str) -> BTreeSet<(u32, String)> {
+/// The fields of a message in our proto files: by number and name, the first word of each declaration.
+fn declared(message: &str) -> BTreeMap<(u32, String), String> {
     let (package, name) = message.split_once('.').unwrap();
     let file = fs::read_to_string(format!("{}/proto/{package}.proto", env!("CARGO_MANIFEST_DIR"))).unwrap();
     let (_, rest) = file.split_once(&format!("message {name} {{")).expect(message);
     let field = |line: &str| {
         let (left, number) = line.split(';').next()?.split_once(" = ")?;
-        Some((number.parse().ok()?, left.rsplit(' ').next()?.to_owned()))
+        let (first, name) = (left.split_whitespace().next()?, left.rsplit(' ').next()?);
+        Some(((number.parse().ok()?, name.to_owned()), first.to_owned()))
     };
     rest.split(['{', '}'])
         .next()
@@ -166,7 +178,7 @@ fn every_served_field_is_decoded_and_every_decoded_one_has_a_verdict() {
                     Verdict::Served | Verdict::Numbers | Verdict::Nested(_)
                 );
                 assert!(
-                    !is_for_handler || declared.contains(&field),
+                    !is_for_handler || declared.contains_key(&field),
                     "{}.{name} is not decoded",
                     fields.message
                 );
@@ -179,12 +191,28 @@ fn every_served_field_is_decoded_and_every_decoded_one_has_a_verdict() {
                 listed.insert(field);
             }
         }
-        let missing = Vec::from_iter(declared.difference(&listed));
+        let missing = Vec::from_iter(declared.keys().filter(|field| !listed.contains(*field)));
         assert!(
             missing.is_empty(),
             "{} has no verdict on {missing:?}",
             fields.message
         );
+    }
+}
+
+/// The check does not look into a harmless field, so a list in it could take any amount of memory.
+#[test]
+fn no_harmless_field_is_decoded_into_a_list() {
+    let flat = ["bool", "bytes", "string", "uint32", "uint64", "RequestHeader"];
+    for fields in MESSAGES {
+        for ((number, name), kind) in declared(fields.message) {
+            let is_harmless = matches!(fields.find(number), Some((_, Verdict::Harmless(_))));
+            assert!(
+                !is_harmless || flat.contains(&kind.as_str()),
+                "{}.{name} is {kind}",
+                fields.message
+            );
+        }
     }
 }
 
