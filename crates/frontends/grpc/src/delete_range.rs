@@ -14,6 +14,8 @@ use crate::scope::Scope;
 use crate::session::Session;
 use crate::{raw, txn};
 
+const INTERRUPTED: &str = "the call was cancelled or has timed out; a part of the range may be deleted";
+
 pub(crate) async fn raw(session: &Session, request: pb::RawDeleteRangeRequest) -> Result<(), Error> {
     let family = request.cf.escape_default();
     let call = format!(
@@ -70,12 +72,62 @@ async fn audited(
     work: impl Future<Output = Result<(), Error>>,
 ) -> Result<(), Error> {
     let audit = session.node.audit(call.trim_end());
-    audit.log("begun");
-    let outcome = work.await;
-    audit.log(outcome.as_ref().err().map_or("ok", Error::text));
-    outcome
+    logged(|outcome| audit.log(outcome), work).await
+}
+
+/// Logs that the work begins, and how it ends.
+async fn logged(log: impl Fn(&str), work: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
+    log("begun");
+    let mut last = LastLine {
+        log,
+        outcome: INTERRUPTED.to_owned(),
+    };
+    let result = work.await;
+    result
+        .as_ref()
+        .err()
+        .map_or("ok", Error::text)
+        .clone_into(&mut last.outcome);
+    result
+}
+
+/// Logs an outcome when it is dropped, because a call that is cancelled never returns.
+struct LastLine<L: Fn(&str)> {
+    log: L,
+    outcome: String,
+}
+
+impl<L: Fn(&str)> Drop for LastLine<L> {
+    fn drop(&mut self) {
+        (self.log)(&self.outcome);
+    }
 }
 
 fn shown(start: &Bytes, end: &Bytes) -> String {
     format!("[{}, {})", start.escape_ascii(), end.escape_ascii())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::future::{pending, ready};
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    /// The lines of a call that is polled once, and then dropped.
+    fn lines(work: impl Future<Output = Result<(), Error>>) -> Vec<String> {
+        let lines = RefCell::new(Vec::new());
+        let mut call = Box::pin(logged(|line| lines.borrow_mut().push(line.to_owned()), work));
+        let _ = call.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        drop(call);
+        lines.into_inner()
+    }
+
+    #[test]
+    fn a_delete_has_one_last_line_however_it_ends() {
+        assert_eq!(lines(ready(Ok(()))), ["begun", "ok"]);
+        assert_eq!(lines(ready(Err(Error::invalid("no")))), ["begun", "no"]);
+        assert_eq!(lines(pending()), ["begun", INTERRUPTED]);
+    }
 }
