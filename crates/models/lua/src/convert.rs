@@ -47,10 +47,17 @@ fn push_next(stack: &mut Stack<'_>, wire: &mut &[u8]) -> Done {
             })
         }
         _ if line == b"-1" => stack.push_bool(false),
-        b'$' => {
+        b'$' | b'=' => {
             let (text, rest) = wire.split_at_checked(number()? as usize).ok_or_else(broken)?;
             *wire = rest.get(2..).ok_or_else(broken)?;
-            stack.push_text(text)
+            if kind == b'$' {
+                return stack.push_text(text);
+            }
+            let (format, text) = text.split_at_checked("txt:".len()).ok_or_else(broken)?;
+            push_tagged(stack, "verbatim_string", |stack| {
+                push_tagged(stack, "string", |stack| stack.push_text(text))?;
+                stack.set_field(stack.top(), "format", |stack| stack.push_text(&format[..3]))
+            })
         }
         b'*' => {
             let table = stack.push_table()?;

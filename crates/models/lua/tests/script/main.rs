@@ -8,6 +8,7 @@ mod parity;
 mod patches;
 mod peer;
 mod pool;
+mod replies;
 mod sandbox;
 
 use std::cell::Cell;

@@ -258,5 +258,6 @@ fn info(args: &Args, cluster_version: u16) -> Reply {
     ];
     let asked = sections.iter().filter(|(name, _)| is_asked(name));
     let texts = Vec::from_iter(asked.map(|(name, line)| format!("# {name}\r\n{line}\r\n")));
-    Reply::of(|reply| reply.bulk(texts.join("\r\n").as_bytes()))
+    let text = format!("txt:{}", texts.join("\r\n"));
+    Reply::of(|reply| reply.token(&Token::Verbatim(text.into())))
 }
