@@ -3,7 +3,7 @@
 //! Codes such as O1 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
-use quorate_proto::{Answer, ForwardBody, KeySpace, Op, Query, Region, Session, UnknownReason};
+use quorate_proto::{Answer, ForwardBody, KeySpace, Query, Region, Session, UnknownReason};
 use quorate_request::Span;
 use quorate_storage::{ShardId, StoreId};
 
@@ -139,14 +139,15 @@ impl ClientRequest {
 pub trait FastPath {
     /// The answer, if the leader is here and has it at once.
     fn read(&mut self, times: Times, stream: u64, slot: u16, query: &Query) -> Option<Answer>;
-    /// Returns whether the write was taken. If so, its outcome is reported under `id`, like that of any request.
+    /// Returns whether the write was taken. If so, its outcome is reported under `id`, like that of any request, and
+    /// the operation is moved out of `body`.
     fn write(
         &mut self,
         times: Times,
         id: RequestId,
         stream: u64,
         slot: u16,
-        op: &Op,
+        body: &mut ForwardBody,
         timeout_ms: u32,
     ) -> bool;
 }

@@ -1,6 +1,6 @@
 //! Which commands a session offers to the store's fast path, and that their replies stay in order.
 
-use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Op, PlainSet, Query};
+use quorate_proto::{Answer, CLUSTER_VERSION_MAX, ForwardBody, Query};
 use quorate_resp::ClientContext;
 use quorate_store::{ClientOutcome, FastPath, RequestId, Times};
 
@@ -19,8 +19,9 @@ impl FastPath for Open {
         Some(Answer::Nil)
     }
 
-    fn write(&mut self, _: Times, id: RequestId, _: u64, _: u16, op: &Op, _: u32) -> bool {
-        PlainSet::of(op).inspect(|_| self.writes.push(id)).is_some()
+    fn write(&mut self, _: Times, id: RequestId, _: u64, _: u16, _: &mut ForwardBody, _: u32) -> bool {
+        self.writes.push(id);
+        true
     }
 }
 
@@ -61,12 +62,21 @@ fn nothing_is_offered_that_would_overtake_or_needs_more_than_an_answer() {
         "RENAME b c",
         "INCR b\nLPUSH {a}queue b",
         "MULTI",
-        "SELECT 1",
         "HELLO 3\nCLIENT TRACKING ON",
     ] {
         let (_, store) = offer(first, "GET a\nSET a 1\n");
         assert_eq!((store.reads, store.writes.len()), (0, 0), "{first}");
     }
+}
+
+#[test]
+fn reads_of_any_type_and_database_are_offered() {
+    for first in ["", "SELECT 1"] {
+        let (mut client, store) = offer(first, "GET a\nHGETALL b\nZRANGE c 0 9\n");
+        assert_eq!((store.reads, client.take().len()), (3, 0), "{first}");
+    }
+    let (_, store) = offer("", "WATCH a\n");
+    assert_eq!(store.reads, 0);
 }
 
 #[test]

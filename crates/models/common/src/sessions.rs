@@ -12,6 +12,7 @@
 //! ```
 //!
 //! The caller looks a write up with [`standing`], executes it if it is new, and stores its answer with [`record`].
+//! Consecutive writes of one session share an [`OpenSession`] instead, so that its row is decoded and encoded once.
 //!
 //! # Storage
 //!
@@ -71,20 +72,12 @@ pub fn totals(view: &dyn View, space: Space) -> Result<SessionTotals, EngineErro
 #[derive(Debug)]
 pub enum Standing {
     /// The write has not been executed. The caller executes it, and then calls [`record`] with its answer.
-    New(Place),
+    New(OpenSession),
     /// The write was executed before, or must never be. This is its outcome.
     Settled(Outcome),
 }
 
-/// The session's row, if it has one, passed from [`standing`] to [`record`] so that it is read only once.
-#[derive(Debug)]
-pub struct Place(Option<(SessionRow, usize)>);
-
-/// Looks up a write at the shard's time `stamp_ms` (S4). `get` reads an engine key.
-///
-/// [`Op::Settle`] asks whether another write with the same session and number has run, so its fingerprint does not
-/// matter. If there is no answer, it runs like a write. Its own answer is then recorded, which keeps the other write
-/// from ever running.
+/// Looks up a single write: see [`OpenSession::outcome`].
 ///
 /// # Errors
 ///
@@ -97,110 +90,190 @@ pub fn standing(
     write: &SessionWrite,
     op: &Op,
 ) -> Result<Standing, EngineError> {
-    let session = &write.session;
-    let forgotten = Ok(Standing::Settled(Outcome::Unknown(UnknownReason::Forgotten)));
-    let Some(bytes) = get(&session_key(space, session.client))? else {
-        let opened_ms = opened_ms(session.client);
-        if opened_ms <= totals.expired_through_ms {
+    let session = OpenSession::load(&get, space, write.session.client)?;
+    let outcome = session.outcome(get, space, totals, stamp_ms, write, op)?;
+    Ok(outcome.map_or(Standing::New(session), Standing::Settled))
+}
+
+/// Stores the answer of a single write: see [`OpenSession::add`].
+pub fn record(
+    txn: &mut Txn<'_>,
+    space: Space,
+    totals: &mut SessionTotals,
+    mut session: OpenSession,
+    write: &SessionWrite,
+    address: Option<Address>,
+    answer: &Answer,
+) {
+    session.add(txn, space, totals, write, address, answer);
+    session.close(txn, space, totals);
+}
+
+/// A session's decoded row. Once an answer is added, the table and its totals are incomplete until
+/// [`OpenSession::close`]. The resulting rows do not depend on how many writes lie between two calls of that.
+#[derive(Debug, Default)]
+pub struct OpenSession {
+    client: u128,
+    row: SessionRow,
+    /// The size of the stored row, with its key; 0 if there is none.
+    stored_bytes: u64,
+    is_changed: bool,
+    /// The last answer that was added, encoded. Kept to reuse the allocation.
+    encoded: Vec<u8>,
+}
+
+impl OpenSession {
+    /// Reads the row of the session `client`. `get` reads an engine key.
+    ///
+    /// # Errors
+    ///
+    /// If the engine cannot be read, or the row is damaged.
+    pub fn load(
+        get: impl Fn(&[u8]) -> Result<Option<Bytes>, EngineError>,
+        space: Space,
+        client: u128,
+    ) -> Result<Self, EngineError> {
+        let mut session = Self {
+            client,
+            ..Self::default()
+        };
+        if let Some(bytes) = get(&session_key(space, client))? {
+            session.row = SessionRow::decode(&bytes).map_err(|_| malformed("session row"))?;
+            session.stored_bytes = row_bytes(bytes.len());
+        }
+        Ok(session)
+    }
+
+    /// Whether a write belongs to this session.
+    #[must_use]
+    #[inline]
+    pub fn has(&self, write: &SessionWrite) -> bool {
+        self.client == write.session.client
+    }
+
+    fn has_row(&self) -> bool {
+        self.stored_bytes > 0 || self.is_changed
+    }
+
+    /// Looks up a write of this session at the shard's time `stamp_ms` (S4). Returns its outcome if it was executed
+    /// before or must never be, and `None` if it is to be executed.
+    ///
+    /// [`Op::Settle`] asks whether another write with the same session and number has run, so its fingerprint does not
+    /// matter. If there is no answer, it runs like a write. Its own answer is then recorded, which keeps the other write
+    /// from ever running.
+    ///
+    /// # Errors
+    ///
+    /// If the engine cannot be read, or a row is damaged.
+    pub fn outcome(
+        &self,
+        get: impl Fn(&[u8]) -> Result<Option<Bytes>, EngineError>,
+        space: Space,
+        totals: &SessionTotals,
+        stamp_ms: u64,
+        write: &SessionWrite,
+        op: &Op,
+    ) -> Result<Option<Outcome>, EngineError> {
+        assert!(self.has(write), "a write is looked up in its own session");
+        let (session, row) = (&write.session, &self.row);
+        let forgotten = Ok(Some(Outcome::Unknown(UnknownReason::Forgotten)));
+        if !self.has_row() {
+            let opened_ms = opened_ms(session.client);
+            if opened_ms <= totals.expired_through_ms {
+                return forgotten;
+            }
+            if opened_ms > stamp_ms.saturating_add(FUTURE_MS_MAX) {
+                return Ok(Some(Outcome::Session(SessionRefusal::FromFuture)));
+            }
+        }
+        if session.seq < row.lowest.max(session.lowest) {
             return forgotten;
         }
-        if opened_ms > stamp_ms.saturating_add(FUTURE_MS_MAX) {
-            let refusal = Outcome::Session(SessionRefusal::FromFuture);
-            return Ok(Standing::Settled(refusal));
-        }
-        return if session.seq < session.lowest {
-            forgotten
-        } else {
-            Ok(Standing::New(Place(None)))
+        let Ok(at) = find(row, session) else {
+            return Ok(None);
         };
-    };
-    let mut row = SessionRow::decode(&bytes).map_err(|_| malformed("session row"))?;
-    if session.seq < row.lowest.max(session.lowest) {
-        return forgotten;
-    }
-    let Ok(at) = find(&row, session) else {
-        return Ok(Standing::New(Place(Some((row, bytes.len())))));
-    };
-    let answer = match row.held.swap_remove(at).kept {
-        Kept::Here(answer) => answer,
-        Kept::OwnRow { .. } => {
-            let key = answer_key(space, session.client, session.seq, session.position);
-            let bytes = get(&key)?.ok_or_else(|| malformed("session row without its answer"))?;
-            AnswerRow::decode(&bytes).map_err(|_| malformed("answer row"))?
+        let answer = match &row.held[at].kept {
+            Kept::Here(answer) => answer.clone(),
+            Kept::OwnRow { .. } => {
+                let key = answer_key(space, session.client, session.seq, session.position);
+                let bytes = get(&key)?.ok_or_else(|| malformed("session row without its answer"))?;
+                AnswerRow::decode(&bytes).map_err(|_| malformed("answer row"))?
+            }
+        };
+        let is_status = matches!(op, Op::Settle { .. } | Op::SettleAt(_));
+        if answer.answer == Answer::NeverRuns && !is_status {
+            return Ok(Some(Outcome::Session(SessionRefusal::NeverRuns)));
         }
-    };
-    let is_status = matches!(op, Op::Settle { .. } | Op::SettleAt(_));
-    if answer.answer == Answer::NeverRuns && !is_status {
-        let refusal = Outcome::Session(SessionRefusal::NeverRuns);
-        return Ok(Standing::Settled(refusal));
+        let same = is_status || answer.fingerprint == write.fingerprint;
+        Ok(Some(if same {
+            Outcome::Done(answer.answer)
+        } else {
+            Outcome::Session(SessionRefusal::OtherCommand)
+        }))
     }
-    let same = is_status || answer.fingerprint == write.fingerprint;
-    Ok(Standing::Settled(if same {
-        Outcome::Done(answer.answer)
-    } else {
-        Outcome::Session(SessionRefusal::OtherCommand)
-    }))
+
+    /// Adds the answer of an executed write (S2), and drops the answers that its client has acknowledged (S3). `address`
+    /// is what the write was routed by; it decides which shard keeps the answer after a split.
+    pub fn add(
+        &mut self,
+        txn: &mut Txn<'_>,
+        space: Space,
+        totals: &mut SessionTotals,
+        write: &SessionWrite,
+        address: Option<Address>,
+        answer: &Answer,
+    ) {
+        totals.sessions += u64::from(!self.has_row());
+        self.is_changed = true;
+        let (session, row) = (&write.session, &mut self.row);
+        if let Err(at) = find(row, session) {
+            let answer = AnswerRow {
+                fingerprint: write.fingerprint,
+                slot: address
+                    .filter(|address| address.key_space().is_none())
+                    .map(|address| address.slot()),
+                answer: answer.clone(),
+            };
+            self.encoded.clear();
+            self.encoded.reserve(INLINE_BYTES_MAX + answer.answer.bytes());
+            answer.encode_into(&mut self.encoded);
+            let kept = if self.encoded.len() <= INLINE_BYTES_MAX && row.held.len() < INLINE_MAX {
+                Kept::Here(answer)
+            } else {
+                let key = answer_key(space, session.client, session.seq, session.position);
+                let bytes = (key.len() + self.encoded.len()) as u32;
+                totals.bytes += u64::from(bytes);
+                txn.put(key, std::mem::take(&mut self.encoded));
+                Kept::OwnRow { bytes }
+            };
+            let (seq, position) = (session.seq, session.position);
+            row.held.insert(at, HeldAnswer { seq, position, kept });
+            totals.answers += 1;
+        }
+        row.lowest = row.lowest.max(session.lowest);
+        if row.held.len() > HELD_MAX {
+            row.lowest = row.lowest.max(row.held[0].seq.saturating_add(1));
+        }
+        let wanted = row.held.partition_point(|held| held.seq < row.lowest);
+        for held in row.held.drain(..wanted) {
+            drop_answer(txn, space, totals, session.client, &held);
+        }
+    }
+
+    /// Writes the row, if an answer was added.
+    pub fn close(self, txn: &mut Txn<'_>, space: Space, totals: &mut SessionTotals) {
+        if self.is_changed {
+            let encoded = self.row.encode();
+            totals.bytes = totals.bytes + row_bytes(encoded.len()) - self.stored_bytes;
+            txn.put(session_key(space, self.client), encoded);
+        }
+    }
 }
 
 fn find(row: &SessionRow, session: &Session) -> Result<usize, usize> {
     let wanted = (session.seq, session.position);
     row.held
         .binary_search_by_key(&wanted, |held| (held.seq, held.position))
-}
-
-/// Stores the answer of an executed write (S2), and drops the answers that its client has acknowledged (S3). `address`
-/// is what the write was routed by; it decides which shard keeps the answer after a split.
-pub fn record(
-    txn: &mut Txn<'_>,
-    space: Space,
-    totals: &mut SessionTotals,
-    place: Place,
-    write: &SessionWrite,
-    address: Option<Address>,
-    answer: &Answer,
-) {
-    let session = &write.session;
-    let (mut row, old_bytes) = match place.0 {
-        Some((row, bytes)) => (row, row_bytes(bytes)),
-        None => {
-            totals.sessions += 1;
-            (SessionRow::default(), 0)
-        }
-    };
-    if let Err(at) = find(&row, session) {
-        let answer = AnswerRow {
-            fingerprint: write.fingerprint,
-            slot: address
-                .filter(|address| address.key_space().is_none())
-                .map(|address| address.slot()),
-            answer: answer.clone(),
-        };
-        let value = answer.encode();
-        let kept = if value.len() <= INLINE_BYTES_MAX && row.held.len() < INLINE_MAX {
-            Kept::Here(answer)
-        } else {
-            let key = answer_key(space, session.client, session.seq, session.position);
-            let bytes = (key.len() + value.len()) as u32;
-            totals.bytes += u64::from(bytes);
-            txn.put(key, value);
-            Kept::OwnRow { bytes }
-        };
-        let (seq, position) = (session.seq, session.position);
-        let held = HeldAnswer { seq, position, kept };
-        row.held.insert(at, held);
-        totals.answers += 1;
-    }
-    row.lowest = row.lowest.max(session.lowest);
-    if row.held.len() > HELD_MAX {
-        row.lowest = row.lowest.max(row.held[0].seq.saturating_add(1));
-    }
-    let wanted = row.held.partition_point(|held| held.seq < row.lowest);
-    for held in row.held.drain(..wanted) {
-        drop_answer(txn, space, totals, session.client, &held);
-    }
-    let encoded = row.encode();
-    totals.bytes = totals.bytes + row_bytes(encoded.len()) - old_bytes;
-    txn.put(session_key(space, session.client), encoded);
 }
 
 /// Updates the totals for an answer that was removed from its session's row, and deletes the answer's own row if it has

@@ -9,7 +9,7 @@ use siphasher::sip::SipHasher13;
 /// relative.
 #[must_use]
 pub fn fingerprint(op: &Op) -> u64 {
-    let mut bytes = Vec::new();
+    let mut bytes = Vec::with_capacity(op.bytes() + 32);
     match op {
         Op::Run(run) => Op::Run(Box::new(as_sent(run))).encode(&mut bytes),
         Op::RunIn(run_in) => {

@@ -160,6 +160,13 @@ fn content(entry: &LoggedEntry) -> String {
         Content::Unreadable(why) => format!("(unreadable: {why})"),
         Content::ConfChange(change) => format!("(membership change: {})", control::conf_change(change)),
         Content::Command(command) => op(&command.op),
+        Content::Commands(commands) => {
+            let text = |command: &Command| match &command.session {
+                Some(write) => format!("{} ({})", op(&command.op), session_text(write)),
+                None => op(&command.op),
+            };
+            Vec::from_iter(commands.iter().map(text)).join("; ")
+        }
     }
 }
 
@@ -190,16 +197,27 @@ fn stamp(entry: &LoggedEntry) -> Option<&Command> {
     }
 }
 
+fn time_ms(entry: &LoggedEntry) -> Option<u64> {
+    match &entry.content {
+        Content::Commands(commands) => commands.first().map(|command| command.stamp_ms),
+        _ => stamp(entry).map(|command| command.stamp_ms),
+    }
+}
+
+fn session_text(SessionWrite { session, .. }: &SessionWrite) -> String {
+    format!(
+        "session {:032x} seq {}.{}",
+        session.client, session.seq, session.position
+    )
+}
+
 pub(super) fn entry_line(entry: &LoggedEntry, applied: u64) -> String {
     let mut line = format!("{} term {}", entry.index, entry.term);
-    if let Some(command) = stamp(entry) {
-        line += &format!(" at {} ms", command.stamp_ms);
-        if let Some(SessionWrite { session, .. }) = &command.session {
-            line += &format!(
-                " session {:032x} seq {}.{}",
-                session.client, session.seq, session.position
-            );
-        }
+    if let Some(time_ms) = time_ms(entry) {
+        line += &format!(" at {time_ms} ms");
+    }
+    if let Some(write) = stamp(entry).and_then(|command| command.session.as_ref()) {
+        line += &format!(" {}", session_text(write));
     }
     line += ": ";
     line += &content(entry);
@@ -215,7 +233,7 @@ pub(super) fn entry_json(entry: &LoggedEntry, applied: u64) -> Value {
         "index": entry.index.0,
         "term": entry.term.0,
         "applied": entry.index.0 <= applied,
-        "time_ms": command.map(|command| command.stamp_ms),
+        "time_ms": time_ms(entry),
         "session": command.and_then(|command| command.session.as_ref())
             .map(|SessionWrite { session, .. }| json!({
                 "client": format!("{:032x}", session.client),

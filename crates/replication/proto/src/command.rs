@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::codec::{DecodeError, Reader, Wire, bytes_len, only, put_varint, varint_len};
 use crate::op::TAG_SPLIT;
-use crate::{Feature, Op, Run, SessionWrite, SetExpiry};
+use crate::{Feature, Op, Publication, Ran, Run, SessionWrite, SetExpiry};
 
 /// What a log entry carries: one write, and the times that applying it needs, so that every replica gets the same
 /// result.
@@ -47,12 +47,12 @@ impl Command {
 }
 
 /// The newest version of a command's bytes that this build reads.
-pub const COMMAND_VERSION: u8 = WITH_TIKV_TRANSACTIONS;
+pub const COMMAND_VERSION: u8 = WITH_SHARED_ENTRIES;
 
 /// The versions of an entry's encoding. An entry has the cluster version that introduced its operation, and that also
 /// decides how it is applied. Version 1 lacks the wall clock.
 const FIRST_VERSION: u8 = 1;
-const WITH_WALL_CLOCK: u8 = 2;
+pub(crate) const WITH_WALL_CLOCK: u8 = 2;
 const WITH_COMMANDS: u8 = 3;
 const WITH_DATABASES: u8 = 4;
 const WITH_USERS: u8 = 5;
@@ -61,15 +61,18 @@ const WITH_QUEUES: u8 = 7;
 const WITH_WATCHES: u8 = 8;
 const WITH_ORDERED_KEYS: u8 = 9;
 const WITH_BATCHES: u8 = 10;
-pub(crate) const WITH_LARGE_KEYS: u8 = 11;
+const WITH_LARGE_KEYS: u8 = 11;
 const WITH_MESSAGE_ORDER: u8 = 12;
 const WITH_TIKV_TRANSACTIONS: u8 = 13;
+pub(crate) const WITH_SHARED_ENTRIES: u8 = 14;
 
 /// Set in the flags byte when a session follows the time.
-const FLAG_SESSION: u8 = 1;
+pub(crate) const FLAG_SESSION: u8 = 1;
+/// The flags byte of an entry with several writes: see [`Commands`](crate::Commands).
+pub(crate) const FLAG_SHARED: u8 = 2;
 
 /// The size of version, flags and stamp. From version 2 on, `behind_ms` follows.
-const HEADER_BYTES: usize = 10;
+pub(crate) const HEADER_BYTES: usize = 10;
 
 impl Op {
     /// Appends the operation's bytes.
@@ -79,6 +82,7 @@ impl Op {
 
     /// The approximate memory used by its keys and values.
     #[must_use]
+    #[inline]
     pub fn bytes(&self) -> usize {
         op_len_hint(self)
     }
@@ -93,7 +97,15 @@ impl Command {
             (None, None) => FIRST_VERSION,
         };
         let behind_ms = self.behind_ms.or((version > FIRST_VERSION).then_some(0));
-        put_header(out, version, self.stamp_ms, behind_ms, self.session.as_ref());
+        put_header(
+            out,
+            [version, flags_of(self.session.as_ref())],
+            self.stamp_ms,
+            behind_ms,
+        );
+        if let Some(session) = &self.session {
+            session.put(out);
+        }
         self.op.put(out);
     }
 
@@ -106,7 +118,8 @@ impl Command {
         Bytes::from(out)
     }
 
-    /// Reads a command. Keys and values are slices of `source`.
+    /// Reads an entry that has one command. Keys and values are slices of `source`. To read any entry of a log, use
+    /// [`Commands`](crate::Commands).
     ///
     /// # Errors
     /// Anything but exactly one command, of a version this build knows.
@@ -146,7 +159,8 @@ impl Command {
 }
 
 /// The entry version that this operation requires, if any: the cluster version that introduced it.
-fn version_of(op: &Op) -> Option<u8> {
+#[inline]
+pub(crate) fn version_of(op: &Op) -> Option<u8> {
     op.feature().map(|feature| feature.since() as u8)
 }
 
@@ -166,6 +180,7 @@ pub fn feature_of(source: &[u8]) -> Option<Feature> {
         Some(&WITH_LARGE_KEYS) => Some(Feature::LargeKeys),
         Some(&WITH_MESSAGE_ORDER) => Some(Feature::MessageOrder),
         Some(&WITH_TIKV_TRANSACTIONS) => Some(Feature::TikvTransactions),
+        Some(&WITH_SHARED_ENTRIES) => Some(Feature::SharedEntries),
         _ => None,
     }
 }
@@ -193,21 +208,21 @@ fn header_len(behind_ms: Option<u64>, session: Option<&SessionWrite>) -> usize {
         })
 }
 
+#[inline]
+pub(crate) fn flags_of(session: Option<&SessionWrite>) -> u8 {
+    if session.is_some() { FLAG_SESSION } else { 0 }
+}
+
 pub(crate) fn put_header(
     out: &mut Vec<u8>,
-    version: u8,
+    version_and_flags: [u8; 2],
     stamp_ms: u64,
     behind_ms: Option<u64>,
-    session: Option<&SessionWrite>,
 ) {
-    let flags = if session.is_some() { FLAG_SESSION } else { 0 };
-    out.extend_from_slice(&[version, flags]);
+    out.extend_from_slice(&version_and_flags);
     out.extend_from_slice(&stamp_ms.to_le_bytes());
     if let Some(behind_ms) = behind_ms {
         put_varint(out, behind_ms);
-    }
-    if let Some(session) = session {
-        session.put(out);
     }
 }
 
@@ -227,11 +242,19 @@ fn op_len_hint(op: &Op) -> usize {
         Op::Sets { sets, .. } => sets.bytes().len(),
         Op::Load { records, .. } => records.len(),
         Op::Ordered(write) => write.bytes(),
+        Op::Ran(ran) => effects_len(ran),
         Op::Run(run) => arguments_len(run),
         Op::RunIn(run_in) => arguments_len(&run_in.run),
         _ => 0,
     };
     16 + op.keys().map(Bytes::len).sum::<usize>() + values
+}
+
+fn effects_len(ran: &Ran) -> usize {
+    let row_len =
+        |(row, value): &(Bytes, Option<Bytes>)| row.len() + value.as_ref().map_or(0, Bytes::len) + 4;
+    let rows: usize = ran.changes.iter().map(row_len).sum();
+    rows + ran.publications.iter().map(Publication::bytes).sum::<usize>() + ran.reply.as_bytes().len()
 }
 
 fn arguments_len(run: &Run) -> usize {

@@ -53,6 +53,7 @@ mod sentinel;
 mod session;
 mod set;
 mod sets;
+mod shared_entry;
 mod stored;
 mod users;
 
@@ -109,13 +110,14 @@ pub use registration::{
     StoreRecord, ZONE, are_labels,
 };
 pub use relay::{CircuitBody, CircuitHello, CircuitMessage, SendOrder};
-pub use reply::{Elements, OpenArray, Reply, ReplyCursor, ReplyWriter, Resp, Token, double};
+pub use reply::{Elements, OpenArray, Reply, ReplyCursor, ReplyWriter, Resp, Token, double, put_number_line};
 pub use roles::Roles;
 pub use safe_point::{SafePoint, SafePointCommand, SafePointHold};
 pub use sentinel::{MasterClaim, SentinelHello};
 pub use session::{AnswerRow, HeldAnswer, Kept, Session, SessionRow, SessionTotals, SessionWrite};
 pub use set::{Expiry, SetCondition, SetExpiry};
-pub use sets::{PlainSet, Sets, SetsWriter};
+pub use sets::{PlainSet, Sets};
+pub use shared_entry::{Commands, EntryWriter};
 pub use stored::{
     META_VERSION, decode_admission, decode_conf_change, decode_conf_state, decode_config, decode_delta,
     decode_entry, decode_epoch, decode_first_region, decode_first_state, decode_membership, decode_moment,

@@ -29,7 +29,7 @@ const TAG_SWEEP_ELEMENTS: u8 = 20;
 const TAG_RUN_IN: u8 = 21;
 const TAG_FLUSH_DATABASES: u8 = 22;
 const TAG_SWEEP_DATABASES: u8 = 23;
-pub(crate) const TAG_SETS: u8 = 120;
+const TAG_SETS: u8 = 120;
 
 wire! {
     /// A write to one shard.
@@ -49,8 +49,8 @@ wire! {
             /// Answer the old value instead of Ok.
             get: bool,
         } = 1 by set,
-        /// A batch of unconditional SETs, of any slots of the shard, that share one entry. Answers Ok. Proposed by the
-        /// shard's leader only, for its fast path.
+        /// A batch of unconditional SETs, of any slots of the shard, that share one entry. Answers Ok. Only leaders of
+        /// earlier releases propose it.
         Sets {
             /// The highest of their slots. A split gives away the upper slots, so this shows whether all are still in
             /// the shard.

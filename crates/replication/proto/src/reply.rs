@@ -161,7 +161,7 @@ impl Reply {
 
     /// Appends the reply, encoded as RESP.
     pub fn write(&self, version: Resp, out: &mut impl BufMut) {
-        ReplyCursor::default().write(self, version, usize::MAX, out, |_, _| false);
+        ReplyCursor::hiding_strings().write(self, version, usize::MAX, out, |_, _| false);
     }
 }
 
@@ -197,9 +197,20 @@ pub struct ReplyCursor {
     at: usize,
     /// For each open collection: how many replies remain, and whether they are wrapped in pairs.
     open: Vec<(u64, bool)>,
+    hides_strings: bool,
 }
 
 impl ReplyCursor {
+    /// A cursor that copies each [`Token::Bulk`] to the output without decoding it for `takes`, which is faster.
+    #[must_use]
+    #[inline]
+    pub fn hiding_strings() -> Self {
+        Self {
+            hides_strings: true,
+            ..Self::default()
+        }
+    }
+
     /// Whether anything was written.
     #[must_use]
     pub fn has_begun(&self) -> bool {
@@ -222,28 +233,25 @@ impl ReplyCursor {
         let end = self.at.saturating_add(bytes).min(reply.0.len());
         let mut reader = Reader::starting_at(&reply.0, self.at);
         while reader.at() < end {
+            if self.hides_strings && reader.skip(&[BULK]) {
+                let Ok(range) = reader.range("reply") else {
+                    return true;
+                };
+                begin_element(open, (0, false), out);
+                string(out, b'$', &reply.0[range]);
+                continue;
+            }
             let Ok(token) = Token::take(&mut reader, "reply") else {
                 return true;
             };
             let is_taken = takes(&token, open.len());
-            if let Some((left, is_pairs)) = open.last_mut() {
-                if *is_pairs && *left % 2 == 0 {
-                    out.put_slice(b"*2\r\n");
-                }
-                *left -= 1;
-            }
             let (replies, paired_in) = token.follow();
-            if replies > 0 {
-                open.push((replies, paired_in == Some(version)));
-            }
-            while open.last().is_some_and(|(left, _)| *left == 0) {
-                open.pop();
-            }
+            begin_element(open, (replies, paired_in == Some(version)), out);
             match token {
                 _ if is_taken => break,
                 Token::Status(text) => line(out, b'+', &text),
                 Token::Error(text) => line(out, b'-', &text),
-                Token::Int(number) => line(out, b':', number.to_string().as_bytes()),
+                Token::Int(number) => put_number_line(out, b':', number),
                 Token::Number(digits) if is_three => line(out, b',', &digits),
                 Token::BigNumber(digits) if is_three => line(out, b'(', &digits),
                 Token::Bulk(bytes) | Token::Number(bytes) | Token::BigNumber(bytes) => {
@@ -272,6 +280,46 @@ impl ReplyCursor {
     }
 }
 
+/// Counts the next element of the innermost open collection. `nested` describes the element if it is a collection itself.
+#[inline]
+fn begin_element(open: &mut Vec<(u64, bool)>, nested: (u64, bool), out: &mut impl BufMut) {
+    if let Some((left, is_pairs)) = open.last_mut() {
+        if *is_pairs && *left % 2 == 0 {
+            out.put_slice(b"*2\r\n");
+        }
+        *left -= 1;
+    }
+    if nested.0 > 0 {
+        open.push(nested);
+    }
+    while open.last().is_some_and(|(left, _)| *left == 0) {
+        open.pop();
+    }
+}
+
+/// Writes `kind`, a number and the line's end. The standard library's formatting would cost several times as much.
+#[inline]
+pub fn put_number_line(out: &mut impl BufMut, kind: u8, number: i64) {
+    let mut text = [0u8; 24];
+    let mut at = text.len() - 2;
+    text[at..].copy_from_slice(b"\r\n");
+    let mut rest = number.unsigned_abs();
+    loop {
+        at -= 1;
+        text[at] = b'0' + (rest % 10) as u8;
+        rest /= 10;
+        if rest == 0 {
+            break;
+        }
+    }
+    if number < 0 {
+        at -= 1;
+        text[at] = b'-';
+    }
+    text[at - 1] = kind;
+    out.put_slice(&text[at - 1..]);
+}
+
 fn line(out: &mut impl BufMut, kind: u8, text: &[u8]) {
     out.put_u8(kind);
     out.put_slice(text);
@@ -279,7 +327,7 @@ fn line(out: &mut impl BufMut, kind: u8, text: &[u8]) {
 }
 
 fn header(out: &mut impl BufMut, kind: u8, count: u64) {
-    line(out, kind, count.to_string().as_bytes());
+    put_number_line(out, kind, count.cast_signed());
 }
 
 fn string(out: &mut impl BufMut, kind: u8, bytes: &[u8]) {
@@ -315,8 +363,16 @@ pub fn double(number: f64) -> String {
 }
 
 /// Writes a reply, token by token.
-#[derive(Default, Debug)]
+#[derive(Debug)]
 pub struct ReplyWriter(Vec<u8>);
+
+impl Default for ReplyWriter {
+    /// Has room for most replies, which would otherwise be reallocated several times.
+    #[inline]
+    fn default() -> Self {
+        Self(Vec::with_capacity(64))
+    }
+}
 
 /// A collection whose length is not known yet.
 #[derive(Debug)]
@@ -351,6 +407,7 @@ impl ReplyWriter {
 
     /// A string of bytes.
     pub fn bulk(&mut self, bytes: &[u8]) {
+        self.0.reserve(bytes.len() + 16);
         self.0.push(BULK);
         put_bytes(&mut self.0, bytes);
     }

@@ -104,14 +104,21 @@ wire! {
 const ROW_VERSION: u8 = 1;
 
 macro_rules! row {
-    ($type:ident, $what:literal) => {
+    ($type:ident, $what:literal, $bytes:expr) => {
         impl $type {
             /// The row's bytes, version first.
             #[must_use]
             pub fn encode(&self) -> Vec<u8> {
-                let mut out = vec![ROW_VERSION];
-                self.put(&mut out);
+                let usual_bytes: fn(&Self) -> usize = $bytes;
+                let mut out = Vec::with_capacity(usual_bytes(self));
+                self.encode_into(&mut out);
                 out
+            }
+
+            /// Appends the row's bytes.
+            pub fn encode_into(&self, out: &mut Vec<u8>) {
+                out.push(ROW_VERSION);
+                self.put(out);
             }
 
             /// Reads a row.
@@ -127,9 +134,9 @@ macro_rules! row {
     };
 }
 
-row!(SessionRow, "session row");
-row!(AnswerRow, "answer row");
-row!(SessionTotals, "session totals");
+row!(SessionRow, "session row", |row| 16 + 28 * row.held.len());
+row!(AnswerRow, "answer row", |row| 32 + row.answer.bytes());
+row!(SessionTotals, "session totals", |_| 24);
 
 /// The answers' sequence numbers are delta-encoded, the first from `lowest`. Most deltas are 1.
 impl Wire for SessionRow {

@@ -1,15 +1,12 @@
-//! SET batches: short, unconditional SETs that share one log entry, for the fast path. They are read in place, because
-//! creating a `Bytes` for each key and value would cost more than storing them.
-//!
-//! Codes such as T1 name rules in `docs/internals/rules.md`.
+//! SET batches: short, unconditional SETs in one operation. Leaders of earlier releases propose them, and logs may still
+//! hold them. [Shared entries](crate::Commands) do the same for all writes.
 
 use bytes::Bytes;
 
 use crate::codec::{DecodeError, Reader, put_bytes, put_varint};
-use crate::op::TAG_SETS;
-use crate::{Expiry, Op, SetCondition, SetExpiry, command};
+use crate::{Expiry, Op, SetCondition, SetExpiry};
 
-/// The most bytes of key and value together. A longer SET gains nothing from sharing an entry.
+/// The most bytes of key and value together.
 const SET_BYTES_MAX: usize = 4096;
 /// Set in the value's length if a deadline follows.
 const HAS_DEADLINE: u16 = 1 << 15;
@@ -26,28 +23,6 @@ pub struct PlainSet<'a> {
 }
 
 impl<'a> PlainSet<'a> {
-    /// Converts a write that can join a batch. `None` if it needs its own entry.
-    #[inline]
-    #[must_use]
-    pub fn of(op: &'a Op) -> Option<Self> {
-        let Op::Set {
-            key,
-            value,
-            expiry,
-            condition: SetCondition::Always,
-            get: false,
-        } = op
-        else {
-            return None;
-        };
-        let expiry = match expiry {
-            SetExpiry::Clear => None,
-            SetExpiry::Set(expiry) => Some(*expiry),
-            SetExpiry::Keep => return None,
-        };
-        (key.len() + value.len() <= SET_BYTES_MAX).then_some(Self { key, value, expiry })
-    }
-
     /// Converts this into a standalone write.
     #[must_use]
     pub fn to_op(self) -> Op {
@@ -97,68 +72,6 @@ impl Sets {
     }
 }
 
-/// Collects SETs into one log entry. Reused from entry to entry.
-#[derive(Debug, Default)]
-pub struct SetsWriter {
-    bytes: Vec<u8>,
-    last_slot: u16,
-}
-
-impl SetsWriter {
-    /// Adds a SET, which must be within the size limit of [`PlainSet::of`]. A relative deadline counts from `wall_ms`
-    /// (T1).
-    #[inline]
-    pub fn add(&mut self, slot: u16, set: PlainSet<'_>, wall_ms: u64) {
-        assert!(
-            set.key.len() + set.value.len() <= SET_BYTES_MAX,
-            "its lengths fit"
-        );
-        self.last_slot = self.last_slot.max(slot);
-        let flag = if set.expiry.is_some() { HAS_DEADLINE } else { 0 };
-        let ([a, b], [c, d]) = (
-            (set.key.len() as u16).to_le_bytes(),
-            (set.value.len() as u16 | flag).to_le_bytes(),
-        );
-        self.bytes.extend_from_slice(&[a, b, c, d]);
-        if let Some(expiry) = set.expiry {
-            let at_ms = expiry.absolute_ms(wall_ms);
-            self.bytes.extend_from_slice(&at_ms.to_le_bytes());
-        }
-        self.bytes.extend_from_slice(set.key);
-        self.bytes.extend_from_slice(set.value);
-    }
-
-    /// The encoded size of the SETs added so far.
-    #[inline]
-    #[must_use]
-    pub fn bytes(&self) -> usize {
-        self.bytes.len()
-    }
-
-    /// Returns the encoded [`Command`](crate::Command) with all added SETs, and resets the writer.
-    pub fn finish(&mut self, stamp_ms: u64, behind_ms: u64) -> Bytes {
-        // The header, the tag and two numbers take no more.
-        let mut out = Vec::with_capacity(32 + self.bytes.len());
-        command::put_header(
-            &mut out,
-            command::WITH_LARGE_KEYS,
-            stamp_ms,
-            Some(behind_ms),
-            None,
-        );
-        out.push(TAG_SETS);
-        put_varint(&mut out, std::mem::take(&mut self.last_slot).into());
-        put_bytes(&mut out, &self.bytes);
-        self.bytes.clear();
-        out.into()
-    }
-
-    /// Frees unused capacity.
-    pub fn free_buffer(&mut self) {
-        self.bytes.shrink_to_fit();
-    }
-}
-
 #[cfg(test)]
 pub(crate) const DRAWN: &str = "last_slot: varint; sets: bytes";
 
@@ -190,12 +103,8 @@ mod tests {
         b"\x0b\0\x09\0\0\0\0\0\0\0\x02\x78\x05\x15\x01\0\x02\0avw\x01\0\x01\x80\x0a\0\0\0\0\0\0\0bx";
 
     #[test]
-    fn sets_keep_their_bytes_and_get_absolute_deadlines() {
+    fn sets_keep_their_bytes() {
         let set = |key, value, expiry| PlainSet { key, value, expiry };
-        let mut writer = SetsWriter::default();
-        writer.add(5, set(b"a", b"vw", None), 7);
-        writer.add(4, set(b"b", b"x", Some(Expiry::In(3))), 7);
-        assert_eq!(writer.finish(9, 2), ENTRY);
         let command = Command::decode(&ENTRY.into()).unwrap();
         assert_eq!(command.encode_to_bytes(), ENTRY);
         let Op::Sets { last_slot: 5, sets } = command.op else {

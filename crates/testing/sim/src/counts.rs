@@ -74,6 +74,8 @@ counts! {
         fast_reads: u64,
         /// Writes that a session has made on the fast path.
         fast_writes: u64,
+        /// Applied entries that several writes share.
+        shared_entries: u64,
         /// Writes of sessions in the databases from 1 on.
         writes_in_databases: u64,
         /// Times that a session has asked to be woken for a blocking command.

@@ -46,6 +46,7 @@ fn assert_everything_is_reached(summary: &Summary) {
     let common = [
         seen.fast_reads,
         seen.fast_writes,
+        seen.shared_entries,
         seen.writes_in_databases,
         seen.waits,
         seen.deferred_reads,

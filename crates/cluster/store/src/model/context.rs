@@ -30,7 +30,7 @@ pub(crate) struct ShardState<'a> {
     pub(crate) applied: &'a Applied,
     pub(crate) sessions: &'a SessionTotals,
     pub(crate) raft: &'a Member<PendingRead>,
-    /// The number of writes accepted in this iteration of the event loop and not yet proposed to Raft.
+    /// The number of entries made in this iteration of the event loop and not yet proposed to Raft.
     pub(crate) unproposed: usize,
     /// The highest timestamp that a proposal has had (T1).
     pub(crate) stamp_ms: u64,
@@ -43,7 +43,7 @@ impl ShardState<'_> {
         self.raft.role() == Role::Leader && !self.is_being_rebuilt
     }
 
-    /// The index that the last write taken so far has, or will have.
+    /// The index that the last write taken so far has, or will have. Later writes of this iteration may share it.
     pub(super) fn last_taken(&self) -> Index {
         Index(self.raft.last_index().0 + self.unproposed as u64)
     }
@@ -146,9 +146,19 @@ impl<'a> Applying<'a> {
         }
     }
 
-    /// Notes what the command publishes.
+    /// Notes what the command publishes. The commands of an entry share one note, because stores take a second message
+    /// for the same entry as a duplicate (E3).
     pub(super) fn publish(&mut self, publications: Vec<Publication>) {
-        self.notes.push(Note::Published(self.entry, publications));
+        match self
+            .notes
+            .iter_mut()
+            .rfind(|note| matches!(note, Note::Published(..)))
+        {
+            Some(Note::Published(entry, earlier)) if entry.index == self.entry.index => {
+                earlier.extend(publications)
+            }
+            _ => self.notes.push(Note::Published(self.entry, publications)),
+        }
     }
 
     /// Ends the transaction's journal. Returns the keys in it, for the clients that track them; `None` stands for all.

@@ -239,6 +239,22 @@ pub(crate) fn is_on_keys(op: &Op) -> bool {
     op.keys().next().is_some() || is_ordered(op)
 }
 
+/// A rough measure of the work of applying a write that may share a log entry; 1 for a SET. `None` for a write that
+/// needs its own entry: one on the whole shard, or one so large that sharing would gain nothing.
+#[inline]
+pub(crate) fn weight_in_shared_entry(op: &Op) -> Option<usize> {
+    const BYTES_MAX: usize = 8 << 10;
+    const COMMAND: usize = 4;
+    let weight = match (op, op.commands()) {
+        (Op::Set { .. }, _) => 1,
+        (Op::Ran(_) | Op::Ordered(_), _) => COMMAND,
+        _ if !is_on_keys(op) => return None,
+        (_, Some((_, run))) => COMMAND * run.commands.len(),
+        (_, None) => 1,
+    };
+    (op.bytes() <= BYTES_MAX).then_some(weight)
+}
+
 /// Adds commands for prefetching. Together they read the rows that `command` will, and they can be dry-run in parallel
 /// on any state.
 pub(crate) fn add_prefetches(command: Command, prefetches: &mut Vec<Command>) {

@@ -2,12 +2,11 @@
 //!
 //! Codes such as T2 name rules in `docs/internals/rules.md`.
 
-use bytes::Bytes;
-use quorate_proto::{Op, Query, SessionWrite, SetsWriter};
+use quorate_proto::{Op, Query, SessionWrite};
+use quorate_raft::{Index, Term};
 use quorate_storage::{ShardId, StoreId};
 
 use super::routed::{OrderingQueueKey, Routed, Ticket};
-use crate::time::Times;
 
 /// The receiver of an outcome.
 #[derive(Clone, Debug)]
@@ -17,8 +16,6 @@ pub(crate) enum Waiter {
     /// A client of this node whose request may be tried again: a write with an exactly-once session, or see
     /// [`Waiter::retrying`].
     Session(Box<Routed>),
-    /// Clients of this node whose SETs share an entry.
-    SetBatch(Box<SealedSetBatch>),
     /// A peer that forwarded a request.
     Peer { store: StoreId, id: u64 },
     /// Nobody waits: it is a write of the store itself.
@@ -32,38 +29,19 @@ impl Waiter {
     }
 }
 
-/// The SET batch that is being filled. While it is not empty, an empty payload reserves its position among this
-/// event-loop iteration's writes.
-#[derive(Default)]
-pub(crate) struct SetBatch {
-    pub(crate) tickets: Vec<Ticket>,
-    pub(crate) sets: SetsWriter,
-    /// When the first SET arrived.
-    pub(crate) times: Times,
-    pub(crate) timeout_ms: u32,
-}
-
-/// A SET batch that has been encoded as a log entry.
-#[derive(Clone, Debug)]
-pub(crate) struct SealedSetBatch {
-    /// In the order of the SETs.
-    pub(crate) tickets: Vec<Ticket>,
-    /// The entry's data, from which the SETs can be retried.
-    pub(crate) entry: Bytes,
-    pub(crate) deadline_us: u64,
-}
-
 /// A write that was proposed and is not yet applied.
 #[derive(Debug)]
 pub(crate) struct PendingWrite {
+    /// The index and term of the write's entry.
+    pub(crate) entry: (Index, Term),
     /// `None` if the write was answered before its entry was applied.
     pub(crate) waiter: Option<Waiter>,
     pub(crate) deadline_us: u64,
     /// When the write was proposed.
     pub(crate) since_us: u64,
-    /// The entry's data, kept once another leader's entry has replaced it in the local log. If that entry is committed,
-    /// the write certainly did not run, and is proposed again.
-    pub(crate) replaced: Option<Bytes>,
+    /// The operation, kept once another leader's entry has replaced its own in the local log. If that entry is
+    /// committed, the write certainly did not run, and is proposed again.
+    pub(crate) replaced: Option<Box<Op>>,
 }
 
 /// A write that is not proposed yet.
@@ -71,7 +49,7 @@ pub(crate) struct PendingWrite {
 pub(crate) struct NewWrite {
     pub(crate) waiter: Waiter,
     pub(crate) deadline_us: u64,
-    /// The client's request, which is tried elsewhere if the core refuses it.
+    /// The client's request, which is tried elsewhere if the core refuses it. A write on the fast path has none.
     pub(crate) request: Option<Box<Routed>>,
 }
 

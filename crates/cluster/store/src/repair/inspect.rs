@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_proto::{Command, Op};
+use quorate_proto::{Command, Commands, Op};
 use quorate_raft::{Entry, Index, Payload, Term};
 use quorate_storage::ShardId;
 use quorate_storage::engine::{EngineError, View};
@@ -89,6 +89,8 @@ pub struct LoggedEntry {
 pub enum Content {
     /// A write.
     Command(Command),
+    /// Several writes that share the entry, in their order.
+    Commands(Vec<Command>),
     /// Nothing: a leader's first entry.
     Empty,
     /// A membership change.
@@ -103,8 +105,9 @@ impl LoggedEntry {
     pub fn new(entry: &Entry) -> Self {
         let content = match &entry.payload {
             Payload::Normal(data) if data.is_empty() => Content::Empty,
-            Payload::Normal(data) => match Command::decode(data) {
-                Ok(command) => Content::Command(command),
+            Payload::Normal(data) => match Commands::decode(data).collect::<Result<Vec<_>, _>>() {
+                Ok(mut commands) if commands.len() == 1 => Content::Command(commands.remove(0)),
+                Ok(commands) => Content::Commands(commands),
                 Err(error) => Content::Unreadable(error.to_string()),
             },
             Payload::ConfChange(change) => Content::ConfChange((**change).clone()),
@@ -119,12 +122,13 @@ impl LoggedEntry {
     /// Whether it may change the value of a key.
     #[must_use]
     pub fn concerns(&self, key: &[u8]) -> bool {
+        let concerns = |command: &Command| match &command.op {
+            Op::Sets { sets, .. } => sets.iter().any(|set| set.key == key),
+            op => *op == Op::Flush || op.keys().any(|own| own == key),
+        };
         match &self.content {
-            Content::Command(Command {
-                op: Op::Sets { sets, .. },
-                ..
-            }) => sets.iter().any(|set| set.key == key),
-            Content::Command(command) => command.op == Op::Flush || command.op.keys().any(|own| own == key),
+            Content::Command(command) => concerns(command),
+            Content::Commands(commands) => commands.iter().any(concerns),
             Content::Unreadable(_) => true,
             Content::Empty | Content::ConfChange(_) => false,
         }

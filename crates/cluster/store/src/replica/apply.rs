@@ -14,8 +14,7 @@ use bytes::Bytes;
 use quorate_member::entry_bytes;
 use quorate_model_common::{Spaces, sessions};
 use quorate_proto::{
-    Answer, CLUSTER_VERSION_MIN, Command, CommandError, Decide, Feature, Op, Outcome, UnknownReason,
-    decode_membership,
+    Answer, CLUSTER_VERSION_MIN, CommandError, Decide, Feature, Op, Outcome, UnknownReason, decode_membership,
 };
 use quorate_raft::{ConfChange, ConfChangeKind, ConfChangeSingle, Entry, Index, Payload, ReplicaId, Term};
 use quorate_request::Address;
@@ -26,7 +25,7 @@ use super::execute::{CommandResult, Executed, Limits, Run};
 use crate::error::StoreError;
 use crate::host::spaces::FreshSpaces;
 use crate::model::{self, Applying, Note, Outbox};
-use crate::pending::waiters::Waiter;
+use crate::pending::waiters::{PendingWrite, Waiter};
 use crate::replica::steps;
 
 /// An answer up to this size is never dropped, because its connection has reserved that much memory.
@@ -40,7 +39,7 @@ pub(crate) struct DecidedWrite {
     pub(crate) deadline_us: u64,
     pub(crate) outcome: Outcome,
     /// The operation, if it certainly did not run and can be tried again.
-    pub(crate) retry: Option<Retry>,
+    pub(crate) retry: Option<Box<Retry>>,
 }
 
 /// Why a write did not run, and its operation.
@@ -152,8 +151,10 @@ impl Replica {
             descriptor: Cow::Borrowed(&self.descriptor),
             applied: self.applied,
             sessions: self.sessions,
+            session: None,
             spaces,
             is_tracked,
+            keeps_results: is_tracked || !self.writes.pending.is_empty(),
             dropped: Vec::new(),
             results: std::mem::take(&mut batch.results),
         };
@@ -185,8 +186,11 @@ impl Replica {
             batch.put(self.descriptor.record());
         }
         if !run.notes.is_empty() {
-            let newest = self.writes.pending.last_key_value();
-            batch.outbox.proposed_in = newest.map_or(Term(0), |((_, term), _)| *term);
+            batch.outbox.proposed_in = self
+                .writes
+                .pending
+                .back()
+                .map_or(Term(0), |newest| newest.entry.1);
         }
         for note in std::mem::take(&mut run.notes) {
             self.session_expiry.is_under_way &= !matches!(note, Note::ExpiredSessions);
@@ -201,6 +205,7 @@ impl Replica {
             model.take_note(&mut batch.outbox, &shard, note);
         }
         if is_tracked || self.has_writes() {
+            batch.ended.reserve(run.results.len());
             for result in &mut run.results {
                 self.take_result(result, is_tracked, batch);
             }
@@ -318,40 +323,55 @@ impl Replica {
         self.recovery.forced.is_some_and(|forced| index <= forced.through)
     }
 
-    /// Decides the writes that were proposed at an applied entry's index. The write of the entry's term gets `outcome`;
-    /// writes of other terms were overwritten and did not run (O1).
+    /// Takes the outcome of an applied entry's next command, and gives it to the first write that waits for that entry.
+    /// Writes that were proposed at its index in other terms were overwritten and did not run (O1).
     #[inline(always)]
     pub(crate) fn decide_writes(
         &mut self,
         (index, term): (Index, Term),
-        mut outcome: Outcome,
-        mut moved: Option<Box<(Address, Op)>>,
+        outcome: Outcome,
+        moved: Option<Box<(Address, Op)>>,
         ended: &mut Vec<DecidedWrite>,
     ) {
-        let is_due =
-            |first: &std::collections::btree_map::OccupiedEntry<'_, (Index, Term), _>| first.key().0 <= index;
-        while let Some(first) = self.writes.pending.first_entry().filter(is_due) {
-            let (at, proposed_in) = *first.key();
-            let shard = self.descriptor.shard;
-            assert_eq!(at, index, "shard {shard}: a write at {at} was skipped");
-            let write = first.remove();
-            let Some(waiter) = write.waiter else { continue };
-            let (outcome, retry) = if proposed_in == term {
-                // Only one write has this position.
-                let retry = moved.take().map(|moved| Retry::Moved(moved.0, moved.1));
-                (std::mem::replace(&mut outcome, Outcome::Superseded), retry)
+        let mut result = Some((outcome, moved));
+        while let Some((at, proposed_in)) = self.writes.pending.front().map(|write| write.entry)
+            && at <= index
+        {
+            assert_eq!(
+                at, index,
+                "shard {}: a write at {at} was skipped",
+                self.descriptor.shard
+            );
+            let own = if proposed_in == term {
+                // S8: the next write of this entry waits for the outcome of the next command.
+                let Some(result) = result.take() else { break };
+                Some(result)
             } else {
-                let command = write.replaced.and_then(|data| Command::decode(&data).ok());
-                // Only writes on keys are tried again. Others were meant for the shard as it was.
-                let op = command.map(|command| command.op).filter(model::is_on_keys);
-                (Outcome::Superseded, op.map(Retry::Superseded))
+                None
+            };
+            let Some(PendingWrite {
+                waiter: Some(waiter),
+                deadline_us,
+                replaced,
+                ..
+            }) = self.writes.pending.pop_front()
+            else {
+                continue;
+            };
+            let (outcome, retry) = match own {
+                Some((outcome, moved)) => (outcome, moved.map(|moved| Retry::Moved(moved.0, moved.1))),
+                None => {
+                    // Only writes on keys are tried again. Others were meant for the shard as it was.
+                    let op = replaced.map(|op| *op).filter(model::is_on_keys);
+                    (Outcome::Superseded, op.map(Retry::Superseded))
+                }
             };
             ended.push(DecidedWrite {
                 at: self.at,
                 waiter,
-                deadline_us: write.deadline_us,
+                deadline_us,
                 outcome,
-                retry,
+                retry: retry.map(Box::new),
             });
         }
     }

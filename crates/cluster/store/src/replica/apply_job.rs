@@ -11,7 +11,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use quorate_model_common::Budgeted;
-use quorate_proto::{Command, KeyEvents, SessionTotals};
+use quorate_proto::{Command, Commands, KeyEvents, SessionTotals};
 use quorate_raft::Entry;
 use quorate_storage::engine::{PreparedBatch, View};
 
@@ -66,9 +66,11 @@ impl ReplicaCopy {
             descriptor: Cow::Borrowed(&self.descriptor),
             applied: self.applied,
             sessions: self.sessions,
+            session: None,
             spaces: &self.spaces,
             // A3: a client may begin to track, and read the old value, before the job ends.
             is_tracked: true,
+            keeps_results: true,
             dropped: Vec::new(),
             results: Vec::new(),
         }
@@ -131,11 +133,11 @@ impl Replica {
             else {
                 break;
             };
-            if cause == Cause::Cold
-                && let Ok(command) = Command::decode(data)
-            {
+            if cause == Cause::Cold {
                 bytes += data.len();
-                model::add_prefetches(command, &mut trials);
+                for command in Commands::decode(data).flatten() {
+                    model::add_prefetches(command, &mut trials);
+                }
             }
             entries.push(entry.clone());
         }

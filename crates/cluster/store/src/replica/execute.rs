@@ -12,9 +12,9 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use quorate_model_common::sessions::{self, Standing};
+use quorate_model_common::sessions::{self, OpenSession};
 use quorate_model_common::{Budgeted, Space, Spaces};
-use quorate_proto::{Answer, Command, Finish, Op, Outcome, SessionTotals};
+use quorate_proto::{Answer, Command, Commands, Finish, Op, Outcome, SessionTotals};
 use quorate_raft::{Entry, Index, Payload, Term};
 use quorate_request::Address;
 use quorate_storage::engine::{EngineError, WriteBatch};
@@ -28,10 +28,13 @@ use crate::records::descriptor::{Applied, Descriptor};
 /// written.
 pub(crate) const ENTRY_BYTES_PER_ROW: usize = 64;
 
+/// The commands of a shared entry may together do this many times the work that is allowed for one.
+const SHARED_ENTRY_FACTOR: u64 = 4;
+
 /// How much work a run may do, in rows.
 #[derive(Clone, Copy)]
 pub(crate) struct Limits {
-    /// The run is abandoned if one entry reads or writes more rows than this, or is larger.
+    /// The run is abandoned if one command reads or writes more rows than this, or an entry is larger.
     pub(crate) entry_rows: u64,
     /// The run starts no further entry after this many rows in total.
     pub(crate) run_rows: u64,
@@ -44,9 +47,13 @@ pub(crate) struct Run<'a> {
     pub(super) descriptor: Cow<'a, Descriptor>,
     pub(super) applied: Applied,
     pub(super) sessions: SessionTotals,
+    /// The session of the last command that had one. Its row is written when another session follows, or the run ends.
+    pub(super) session: Option<OpenSession>,
     pub(super) spaces: &'a FreshSpaces,
     /// Whether to find out which keys each command changes (E6).
     pub(super) is_tracked: bool,
+    /// Whether anybody may wait for the commands' results. Usually nobody does at a follower.
+    pub(super) keeps_results: bool,
     pub(super) dropped: Vec<Spaces>,
     pub(super) results: Vec<CommandResult>,
 }
@@ -153,16 +160,7 @@ impl Run<'_> {
             let Some(data) = data_of(entry).filter(|data| limits.admit(data)) else {
                 break;
             };
-            view.allow(limits.entry_rows);
-            self.state.txn.allow(limits.entry_rows);
-            let ended = self.entry(entry, data);
-            *rows += 1 + (limits.entry_rows - view.left()) + self.state.txn.work();
-            ended?;
-            // Writing that many rows to the engine would take as long again. And a command that ignored a would-block
-            // error may have behaved differently than on other replicas.
-            if self.state.txn.is_spent() || view.has_postponed() {
-                return Err(EngineError::would_block().into());
-            }
+            self.entry(view, entry, data, limits, rows)?;
             if *rows >= limits.run_rows {
                 break;
             }
@@ -171,6 +169,7 @@ impl Run<'_> {
         let allowed = limits.entry_rows.saturating_add(2 * *rows);
         view.allow(allowed);
         self.state.txn.allow(u64::MAX);
+        self.close_session();
         let settled = self.state.settle(&self.descriptor);
         *rows += allowed - view.left();
         if settled.is_ok() && view.has_postponed() {
@@ -180,7 +179,14 @@ impl Run<'_> {
     }
 
     #[inline]
-    fn entry(&mut self, entry: &Entry, data: &Bytes) -> Result<(), StoreError> {
+    pub(super) fn entry(
+        &mut self,
+        view: &Budgeted<'_>,
+        entry: &Entry,
+        data: &Bytes,
+        limits: Limits,
+        rows: &mut u64,
+    ) -> Result<(), StoreError> {
         let (shard, position) = (self.descriptor.shard, (entry.index, entry.term));
         assert_eq!(
             entry.index,
@@ -190,13 +196,26 @@ impl Run<'_> {
         if data.is_empty() {
             // A new leader's first entry.
             self.end_unchanged(position, Outcome::Done(Answer::Ok), None);
-        } else {
-            let command = Command::decode(data).map_err(|error| StoreError::Entry {
+            *rows += 1;
+        }
+        let rows_max = rows.saturating_add(limits.entry_rows.saturating_mul(SHARED_ENTRY_FACTOR));
+        for command in Commands::decode(data) {
+            let command = command.map_err(|error| StoreError::Entry {
                 shard,
                 index: entry.index,
                 reason: error.to_string(),
             })?;
-            self.command(position, command)?;
+            let allowed = limits.entry_rows.min(rows_max.saturating_sub(*rows));
+            view.allow(allowed);
+            self.state.txn.allow(allowed);
+            let ended = self.command(position, command);
+            *rows += 1 + (allowed - view.left()) + self.state.txn.work();
+            ended?;
+            // Writing that many rows to the engine would take as long again. And a command that ignored a would-block
+            // error may have behaved differently than on other replicas.
+            if self.state.txn.is_spent() || view.has_postponed() {
+                return Err(EngineError::would_block().into());
+            }
         }
         (self.applied.index, self.applied.term) = position;
         Ok(())
@@ -242,30 +261,52 @@ impl Run<'_> {
                 .filter(|_| self.dropped.len() == flushes),
             None => None,
         };
-        self.results.push(CommandResult {
-            entry,
-            outcome,
-            moved: None,
-            changed,
-        });
+        if self.keeps_results {
+            self.results.push(CommandResult {
+                entry,
+                outcome,
+                moved: None,
+                changed,
+            });
+        }
         Ok(())
     }
 
     /// Executes a command at most once: a write that its session has already recorded gets the recorded outcome (S4).
     fn once(&mut self, command: &Command) -> Result<Outcome, EngineError> {
         let Some(write) = command.session.filter(|_| !model::is_never_recorded(&command.op)) else {
+            // Operations on the whole shard may read or change the session table.
+            if self.session.is_some() && !model::is_on_keys(&command.op) {
+                self.close_session();
+            }
             return self.op(command).map(Outcome::Done);
         };
         let (space, stamp_ms) = (self.descriptor.sessions, self.applied.stamp_ms);
+        if !self.session.as_ref().is_some_and(|open| open.has(&write)) {
+            self.close_session();
+        }
         let get = |key: &[u8]| self.state.txn.get(key);
-        match sessions::standing(get, space, &self.sessions, stamp_ms, &write, &command.op)? {
-            Standing::Settled(outcome) => Ok(outcome),
-            Standing::New(place) => {
+        let mut session = match self.session.take() {
+            Some(session) => session,
+            None => OpenSession::load(get, space, write.session.client)?,
+        };
+        let outcome = match session.outcome(get, space, &self.sessions, stamp_ms, &write, &command.op)? {
+            Some(outcome) => outcome,
+            None => {
                 let answer = self.op(command)?;
                 let (txn, address) = (&mut self.state.txn, model::address_of_op(&command.op));
-                sessions::record(txn, space, &mut self.sessions, place, &write, address, &answer);
-                Ok(Outcome::Done(answer))
+                session.add(txn, space, &mut self.sessions, &write, address, &answer);
+                Outcome::Done(answer)
             }
+        };
+        self.session = Some(session);
+        Ok(outcome)
+    }
+
+    /// Writes the row of the open session, which completes the session table.
+    pub(super) fn close_session(&mut self) {
+        if let Some(session) = self.session.take() {
+            session.close(&mut self.state.txn, self.descriptor.sessions, &mut self.sessions);
         }
     }
 

@@ -12,7 +12,7 @@
 //! | file | duty |
 //! | --- | --- |
 //! | `writes` | takes and proposes writes, until their outcome is known |
-//! | `set_batch` | gathers plain SETs into one entry |
+//! | `new_entries` | gathers the writes of a turn into entries |
 //! | `reads` | decides whether a read is served under the lease or needs a read index (rules R) |
 //! | `persist` | appends to the Raft log, and tracks what log compaction may remove |
 //! | `backlog` | committed entries that are not applied yet |
@@ -44,12 +44,12 @@ mod lag;
 pub(crate) mod lease;
 pub(crate) mod load;
 pub(crate) mod members;
+mod new_entries;
 mod persist;
 pub(crate) mod reads;
 pub(crate) mod reconfiguration;
 mod sequencing;
 mod session_expiry;
-mod set_batch;
 pub(crate) mod size;
 pub(crate) mod split;
 pub(crate) mod stage;
@@ -57,11 +57,11 @@ pub(crate) mod steps;
 mod transitions;
 mod writes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
-use bytes::Bytes;
 use quorate_member::Member;
 use quorate_model_common::Space;
+use quorate_model_common::sessions::OpenSession;
 use quorate_proto::{Membership, SessionTotals, ShardInfo, SnapshotHeader, UnsplittableSet};
 use quorate_raft::{Index, ReplicaId, Role, Term};
 use quorate_storage::StoreId;
@@ -72,13 +72,14 @@ use crate::model::Model;
 use crate::model::unsplittables::GivenUp;
 use crate::outage::Outage;
 use crate::pending::search::Search;
-use crate::pending::waiters::{NewWrite, PendingRead, PendingWrite, SetBatch, Waiter};
+use crate::pending::waiters::{PendingRead, PendingWrite, Waiter};
 use crate::records::descriptor::{Applied, Descriptor};
 use crate::records::forced::Forced;
 use crate::replica::backlog::Backlog;
 use crate::replica::lag::Lag;
 use crate::replica::lease::Lease;
 use crate::replica::load::ShardLoad;
+use crate::replica::new_entries::NewEntries;
 use crate::replica::reconfiguration::Reconfiguration;
 use crate::replica::size::Size;
 use crate::replica::stage::{Stage, Untrusted};
@@ -87,13 +88,15 @@ use crate::time::NothingDue;
 /// Writes that are being proposed or applied.
 #[derive(Default)]
 struct Writes {
-    /// The encoded commands of this turn, not yet proposed. `new` has their waiters, in the same order.
-    payloads: Vec<Bytes>,
-    new: Vec<NewWrite>,
-    set_batch: SetBatch,
-    /// Proposed writes by index and term. An index alone is not enough: a replica that lost the end of its log and
-    /// leads again may propose at an index at which an older write still waits.
-    pending: BTreeMap<(Index, Term), PendingWrite>,
+    /// The writes of this turn, not yet proposed.
+    new: NewEntries,
+    /// Proposed writes, sorted by index and term, and then in the order that they have in their entry. An index alone is
+    /// not enough: a replica that lost the end of its log and leads again may propose at an index at which an older write
+    /// still waits. An entry has either all of its writes here, or none.
+    pending: VecDeque<PendingWrite>,
+    /// The session that was looked up last, and the applied index at that time. A node forwards many writes of one
+    /// session in a row.
+    last_session: Option<(Index, OpenSession)>,
     /// The highest timestamp of any proposal so far (T1).
     stamp_ms: u64,
 }

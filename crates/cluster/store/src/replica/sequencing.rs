@@ -23,7 +23,7 @@ impl Replica {
             applied: &self.applied,
             sessions: &self.sessions,
             raft: &self.raft,
-            unproposed: self.writes.payloads.len(),
+            unproposed: self.writes.new.len(),
             stamp_ms: self.writes.stamp_ms,
             is_being_rebuilt: self.is_being_rebuilt(),
         };
@@ -56,7 +56,7 @@ impl Replica {
     }
 
     #[inline]
-    pub(super) fn intercepts_write(&self, op: &Op) -> bool {
+    pub(crate) fn intercepts_write(&self, op: &Op) -> bool {
         let sequencer = self.model.sequencer();
         sequencer.is_some_and(|sequencer| sequencer.intercepts_write(self.raft.term(), op))
     }

@@ -6,8 +6,10 @@
 //!
 //! Codes such as T1 name rules in `docs/internals/rules.md`.
 
-use quorate_model_common::sessions::{self, Standing};
-use quorate_proto::{Command, Feature, Op, Outcome, SessionWrite, UnknownReason};
+use std::collections::VecDeque;
+
+use quorate_model_common::sessions::OpenSession;
+use quorate_proto::{Command, Commands, Feature, ForwardBody, Op, Outcome, SessionWrite, UnknownReason};
 use quorate_raft::{Entry, Index, Payload, ProposeError, StepError, Term};
 use quorate_storage::StoreId;
 use quorate_storage::engine::{Engine, EngineError};
@@ -18,6 +20,7 @@ use crate::error::StoreError;
 use crate::host::Host;
 use crate::model::{self, Encoded};
 use crate::outage::Outage;
+use crate::pending::routed::Routed;
 use crate::pending::waiters::{NewWrite, PendingWrite, QueuedWrite, Waiter};
 use crate::pending::waiting::{Interruption, Progress, Timeouts};
 use crate::time::Times;
@@ -32,20 +35,32 @@ impl Replica {
     /// a deposed leader may report it. Returns `None` also if the first attempt is still in flight or the session is
     /// not in memory. The write is then proposed again, and its entry finds the outcome of the first.
     pub(crate) fn known_outcome(
-        &self,
+        &mut self,
         engine: &dyn Engine,
         times: Times,
         write: &SessionWrite,
         op: &Op,
     ) -> Result<Option<Outcome>, EngineError> {
-        let stamp_ms = self.next_stamp_ms(times);
-        let get = |key: &[u8]| engine.try_get(key);
-        match sessions::standing(get, self.descriptor.sessions, &self.sessions, stamp_ms, write, op) {
-            Ok(Standing::New(_)) => Ok(None),
-            Ok(Standing::Settled(outcome)) => Ok(Some(outcome)),
+        match self.look_up_session(engine, self.next_stamp_ms(times), write, op) {
             Err(error) if error.is_would_block() => Ok(None),
-            Err(error) => Err(error),
+            found => found,
         }
+    }
+
+    fn look_up_session(
+        &mut self,
+        engine: &dyn Engine,
+        stamp_ms: u64,
+        write: &SessionWrite,
+        op: &Op,
+    ) -> Result<Option<Outcome>, EngineError> {
+        let (space, applied) = (self.descriptor.sessions, self.applied.index);
+        let get = |key: &[u8]| engine.try_get(key);
+        let (_, session) = match &mut self.writes.last_session {
+            Some(last) if last.0 == applied && last.1.has(write) => last,
+            last => last.insert((applied, OpenSession::load(get, space, write.session.client)?)),
+        };
+        session.outcome(get, space, &self.sessions, stamp_ms, write, op)
     }
 
     /// H1: Whether a leader here must refuse `op`, because this store is full or there is no quorum without a full one.
@@ -71,7 +86,9 @@ impl Replica {
         session: Option<SessionWrite>,
         write: NewWrite,
     ) {
-        self.end_set_batch();
+        // The store's own writes are alone, so that it knows their indexes in advance.
+        let may_share = host.knows(Feature::SharedEntries) && !matches!(write.waiter, Waiter::None);
+        let weight = model::weight_in_shared_entry(&op).filter(|_| may_share);
         let stamp_ms = self.next_stamp_ms(times);
         self.writes.stamp_ms = stamp_ms;
         let mut command = Command::new(stamp_ms, session, Op::Noop);
@@ -79,10 +96,12 @@ impl Replica {
         let knows_wall_clock = host.knows(Feature::WallClockDeadlines);
         command.behind_ms = knows_wall_clock.then(|| stamp_ms - times.wall_ms);
         let now_ms = command.wall_ms().unwrap_or(stamp_ms);
-        let (model, shard) = self.lend();
+        let entries_before = self.writes.new.make_room(&command, weight);
+        // The model sees the log up to the entry before the write's.
+        let (model, mut shard) = self.lend();
+        shard.unproposed = entries_before;
         command.op = model.propose(&shard, op, now_ms);
-        self.writes.payloads.push(command.encode_to_bytes());
-        self.writes.new.push(write);
+        self.writes.new.add(&command, weight, write);
         self.mark_dirty(host);
     }
 
@@ -98,12 +117,10 @@ impl Replica {
         if entry.stamp_ms != self.next_stamp_ms(times) {
             return self.take_write(host, times, queued.op, queued.session, queued.write);
         }
-        self.end_set_batch();
         self.writes.stamp_ms = entry.stamp_ms;
         let (model, shard) = self.lend();
         host.discard(model.propose(&shard, queued.op, times.wall_ms));
-        self.writes.payloads.push(entry.data);
-        self.writes.new.push(queued.write);
+        self.writes.new.add_alone(entry.data, queued.write);
         self.mark_dirty(host);
     }
 
@@ -113,10 +130,10 @@ impl Replica {
         self.last_taken()
     }
 
-    /// The index that the last write taken so far has, or will have.
+    /// The index that the last write taken so far has, or will have. Later writes of this turn may share it.
     #[inline]
     pub(crate) fn last_taken(&self) -> Index {
-        Index(self.raft.last_index().0 + self.writes.payloads.len() as u64)
+        Index(self.raft.last_index().0 + self.writes.new.len() as u64)
     }
 
     /// Whether a proposed write has no outcome yet.
@@ -126,8 +143,9 @@ impl Replica {
 
     /// Releases the spare capacity of the replica's queues.
     pub(crate) fn free_buffers(&mut self) {
-        self.writes.new.shrink_to_fit();
-        self.writes.set_batch.sets.free_buffer();
+        self.writes.new.free_buffers();
+        self.writes.pending.shrink_to_fit();
+        self.writes.last_session = None;
         if let Some(sequencer) = self.model.sequencer_mut() {
             sequencer.free_buffers(self.applied.index);
         }
@@ -135,33 +153,38 @@ impl Replica {
 
     /// Whether somebody waits for a write that is committed but not yet applied here.
     pub(crate) fn owes_answers(&self) -> bool {
-        let mut decided = self.writes.pending.range(..(self.raft.commit().next(), Term(0)));
-        decided.any(|(_, write)| !matches!(write.waiter, None | Some(Waiter::None)))
+        let mut decided = self
+            .writes
+            .pending
+            .range(..self.pending_through(self.raft.commit()));
+        decided.any(|write| !matches!(write.waiter, None | Some(Waiter::None)))
+    }
+
+    /// The number of proposed writes whose entries are at `index` or before.
+    fn pending_through(&self, index: Index) -> usize {
+        self.writes
+            .pending
+            .partition_point(|write| write.entry.0 <= index)
     }
 
     /// Hands the turn's writes to the core, as one proposal.
     pub(crate) fn propose_new(&mut self, host: &mut Host, times: Times) -> Result<(), StoreError> {
-        if self.writes.payloads.is_empty() {
+        if self.writes.new.is_empty() {
             return Ok(());
         }
-        self.end_set_batch();
-        let payloads = std::mem::take(&mut self.writes.payloads);
-        let mut writes = std::mem::take(&mut self.writes.new);
-        match self.raft.propose_batch(payloads) {
+        match self.raft.propose_batch(self.writes.new.payloads()) {
             Ok((term, first)) => {
-                host.counters.proposals += writes.len() as u64;
+                host.counters.proposals += self.writes.new.len() as u64;
+                let writes = self.writes.new.take_proposed();
                 self.load.serve(writes.len() as u64);
-                for (i, write) in writes.drain(..).enumerate() {
-                    self.await_entry((Index(first.0 + i as u64), term), write, times);
+                for (before, write) in writes {
+                    let entry = (Index(first.0 + before as u64), term);
+                    add_pending(&mut self.writes.pending, entry, write, times);
                 }
-                self.writes.new = writes; // keeps its allocation
                 Ok(())
             }
             Err(StepError::Propose(reason)) => {
-                // They were never appended (O1), so they can be tried again.
-                for write in writes {
-                    self.refused(host, write, &reason);
-                }
+                self.refuse_new(host, &reason);
                 Ok(())
             }
             Err(source) => Err(StoreError::Raft {
@@ -172,15 +195,19 @@ impl Replica {
     }
 
     /// Lets a proposed write wait for the entry at its index, which decides its outcome.
-    #[inline(always)]
-    pub(crate) fn await_entry(&mut self, position: (Index, Term), write: NewWrite, times: Times) {
-        let pending = PendingWrite {
-            waiter: Some(write.waiter),
-            deadline_us: write.deadline_us,
-            since_us: times.mono_us,
-            replaced: None,
-        };
-        self.writes.pending.insert(position, pending);
+    pub(crate) fn await_entry(&mut self, entry: (Index, Term), write: NewWrite, times: Times) {
+        add_pending(&mut self.writes.pending, entry, write, times);
+    }
+
+    /// Sends back the writes of this turn. They were never appended (O1), so they can be tried again.
+    fn refuse_new(&mut self, host: &mut Host, reason: &ProposeError) {
+        for (mut write, op) in self.writes.new.take_refused() {
+            if let (Waiter::Client(ticket), None) = (&write.waiter, &write.request) {
+                let request = Routed::again(*ticket, ForwardBody::Write(op), write.deadline_us);
+                write.request = Some(Box::new(request));
+            }
+            self.refused(host, write, reason);
+        }
     }
 
     /// Answers a write whose proposal the Raft core refused, so that it is retried or reported as not applied.
@@ -196,49 +223,49 @@ impl Replica {
         self.answer_unproposed(host, waiter, cause.outcome(Progress::NotProposed));
     }
 
-    /// Keeps the data of entries that another leader's entries have replaced, for the writes that wait for them.
+    /// Keeps the operations of entries that another leader's entries have replaced, for the writes that wait for them.
     pub(super) fn keep_replaced(&mut self, replaced: Vec<Entry>) {
         for entry in replaced {
-            if let Payload::Normal(data) = entry.payload
-                && let Some(write) = self.writes.pending.get_mut(&(entry.index, entry.term))
-            {
-                write.replaced = Some(data);
+            let Payload::Normal(data) = &entry.payload else {
+                continue;
+            };
+            let (position, pending) = ((entry.index, entry.term), &mut self.writes.pending);
+            let first = pending.partition_point(|write| write.entry < position);
+            let writes = pending
+                .range_mut(first..)
+                .take_while(|write| write.entry == position);
+            for (write, command) in writes.zip(Commands::decode(data)) {
+                write.replaced = command.ok().map(|command| Box::new(command.op));
             }
         }
     }
 
     /// Drops the writes up to `index`, which a snapshot skips. Returns their waiters.
     pub(super) fn skip_writes(&mut self, index: Index) -> Vec<Waiter> {
-        let behind = self.writes.pending.split_off(&(index.next(), Term(0)));
-        let skipped = std::mem::replace(&mut self.writes.pending, behind);
-        skipped.into_values().filter_map(|write| write.waiter).collect()
+        let count = self.pending_through(index);
+        self.writes
+            .pending
+            .drain(..count)
+            .filter_map(|write| write.waiter)
+            .collect()
     }
 
     /// Answers all proposed writes as unknown: their outcome will not be known here.
     pub(crate) fn give_up_writes(&mut self, host: &mut Host, reason: UnknownReason) {
-        for write in std::mem::take(&mut self.writes.pending).into_values() {
-            if let Some(waiter) = write.waiter {
-                host.answer(waiter, Outcome::Unknown(reason));
-            }
+        for waiter in self.writes.pending.drain(..).filter_map(|write| write.waiter) {
+            host.answer(waiter, Outcome::Unknown(reason));
         }
     }
 
     /// Sends back the writes that were taken and not proposed, because the replica is removed.
     pub(crate) fn return_new_writes(&mut self, host: &mut Host) {
-        self.end_set_batch();
-        self.writes.payloads.clear();
-        for write in std::mem::take(&mut self.writes.new) {
-            self.refused(host, write, &ProposeError::NotLeader { leader: None });
-        }
+        self.refuse_new(host, &ProposeError::NotLeader { leader: None });
     }
 
     /// Extends the deadlines of writes that are committed and only wait to be applied (A5).
     pub(super) fn prolong_committed(&mut self, host: &mut Host, times: Times) {
-        for (_, write) in self
-            .writes
-            .pending
-            .range_mut(..(self.raft.commit().next(), Term(0)))
-        {
+        let count = self.pending_through(self.raft.commit());
+        for write in self.writes.pending.range_mut(..count) {
             if let Some(waiter) = &write.waiter {
                 host.prolong(waiter, &mut write.deadline_us, times.mono_us);
             }
@@ -247,7 +274,7 @@ impl Replica {
 
     /// Answers the writes whose deadline has passed, or that have waited too long for a leader.
     pub(super) fn end_late_writes(&mut self, host: &mut Host, timeouts: Timeouts) {
-        for write in self.writes.pending.values_mut() {
+        for write in &mut self.writes.pending {
             let is_over = |outage: &Outage| {
                 outage.ends_wait_of(write.since_us, &host.options, &host.deadlines, timeouts.now_us)
             };
@@ -262,5 +289,23 @@ impl Replica {
                 host.answer(waiter, outcome);
             }
         }
+    }
+}
+
+/// Inserts a proposed write after the earlier writes of its entry. That is at the end, unless writes of an earlier term
+/// wait at higher indexes.
+#[inline(always)]
+fn add_pending(pending: &mut VecDeque<PendingWrite>, entry: (Index, Term), write: NewWrite, times: Times) {
+    let write = PendingWrite {
+        entry,
+        waiter: Some(write.waiter),
+        deadline_us: write.deadline_us,
+        since_us: times.mono_us,
+        replaced: None,
+    };
+    if pending.back().is_none_or(|last| last.entry <= entry) {
+        pending.push_back(write);
+    } else {
+        pending.insert(pending.partition_point(|other| other.entry <= entry), write);
     }
 }

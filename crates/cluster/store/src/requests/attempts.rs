@@ -6,7 +6,7 @@
 //!
 //! Codes such as O2 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Answer, Command, ForwardBody, Outcome, SessionRefusal, UnknownReason};
+use quorate_proto::{Answer, Outcome, SessionRefusal, UnknownReason};
 use quorate_storage::StoreId;
 
 use super::gateway::Requests;
@@ -15,7 +15,7 @@ use crate::host::Host;
 use crate::host::pending_actions::RequestEvent;
 use crate::model;
 use crate::pending::routed::Routed;
-use crate::pending::waiters::{SealedSetBatch, Waiter};
+use crate::pending::waiters::Waiter;
 use crate::shards::Shards;
 
 impl Requests {
@@ -23,10 +23,7 @@ impl Requests {
     pub(crate) fn ended(&mut self, host: &mut Host, waiter: Waiter, outcome: Outcome) {
         let own = host.id();
         let (ticket, refusal) = match (waiter, outcome) {
-            (Waiter::Session(routed), outcome) => return self.attempt_ended(host, *routed, own, outcome),
-            (Waiter::SetBatch(set_batch), outcome) => {
-                return self.set_batch_ended(host, &set_batch, &outcome);
-            }
+            (Waiter::Session(routed), outcome) => return self.attempt_ended(host, routed, own, outcome),
             (Waiter::Peer { .. } | Waiter::None, _) => return, // the host has answered
             (Waiter::Client(ticket), Outcome::Done(answer)) => {
                 return self.finish(host, &ticket, ClientOutcome::Done(answer));
@@ -49,38 +46,31 @@ impl Requests {
         self.finish(host, &ticket, ClientOutcome::NotApplied(refusal));
     }
 
-    /// Handles the outcome that all SETs of a batch share. If they certainly did not run, each is retried separately.
-    fn set_batch_ended(&mut self, host: &mut Host, set_batch: &SealedSetBatch, outcome: &Outcome) {
-        let tickets = set_batch.tickets.iter();
-        match outcome {
-            Outcome::Done(Answer::Ok) => {
-                tickets.for_each(|ticket| self.finish(host, ticket, ClientOutcome::Done(Answer::Ok)))
-            }
-            Outcome::Superseded | Outcome::NotLeader { .. } | Outcome::StaleEpoch { .. } => {
-                let command = Command::decode(&set_batch.entry).expect("this store has encoded it");
-                for (ticket, op) in tickets.zip(command.op.into_single_writes()) {
-                    let routed = Routed::again(*ticket, ForwardBody::Write(op), set_batch.deadline_us);
-                    self.attempt_ended_here(host, routed, outcome.clone());
-                }
-            }
-            _ => tickets.for_each(|ticket| self.ended(host, Waiter::Client(*ticket), outcome.clone())),
-        }
-    }
-
     /// Handles the outcome of an attempt at this store.
     pub(crate) fn attempt_ended_here(&mut self, host: &mut Host, routed: Routed, outcome: Outcome) {
         let own = host.id();
-        self.attempt_ended(host, routed, own, outcome);
+        self.attempt_ended(host, Box::new(routed), own, outcome);
     }
 
     /// Handles the outcome of an attempt at the store `from`.
+    #[inline]
     pub(crate) fn attempt_ended(
         &mut self,
         host: &mut Host,
-        mut routed: Routed,
+        routed: Box<Routed>,
         from: StoreId,
         outcome: Outcome,
     ) {
+        match outcome {
+            Outcome::Done(answer) if routed.in_question.is_none() && !self.is_premature(&routed) => {
+                self.conclude(host, &routed, ClientOutcome::Done(answer));
+            }
+            outcome => self.retry_or_conclude(host, *routed, from, outcome),
+        }
+    }
+
+    #[inline(never)]
+    fn retry_or_conclude(&mut self, host: &mut Host, mut routed: Routed, from: StoreId, outcome: Outcome) {
         let is_write = routed.ticket().write;
         let has_session = is_write && routed.request.session.is_some();
         match outcome {

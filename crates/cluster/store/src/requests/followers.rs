@@ -46,7 +46,7 @@ impl Requests {
         let forward = Forward {
             to: host.id(),
             shard,
-            routed,
+            routed: Box::new(routed),
             deposed: None,
         };
         self.forwards.insert(id, forward);
@@ -61,12 +61,12 @@ impl Requests {
         // Rule 5 of `ordering_queues`: if an earlier read has to go to the leader, this one follows it.
         let is_in_turn = !self.is_premature(&routed) || self.follows_deferred(&routed);
         if let Some(outcome) = outcome.filter(|_| is_in_turn) {
-            return self.attempt_ended_here(host, routed, outcome);
+            return self.attempt_ended_here(host, *routed, outcome);
         }
         host.counters.reads_left_to_leader += 1;
         // A cluster-mode client chose a valid node. Forward the read, since a redirect would make the client reload its
         // slot map.
         (routed.request.read_from, routed.request.mode) = (ReadFrom::Leader, RouteMode::Proxy);
-        self.queues.wait_again(routed);
+        self.queues.wait_again(*routed);
     }
 }

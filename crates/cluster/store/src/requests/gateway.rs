@@ -78,7 +78,7 @@ impl ForLeader {
 pub(super) struct Forward {
     pub(super) to: StoreId,
     pub(super) shard: ShardId,
-    pub(super) routed: Routed,
+    pub(super) routed: Box<Routed>,
     /// The tick in which `to` was found to have lost the shard's leadership.
     pub(super) deposed: Option<u64>,
 }
@@ -321,7 +321,7 @@ impl Requests {
         } else {
             self.give_session(host, shards, times, place, &mut routed);
         }
-        self.forward(host, shards, times, (place, to), in_order, *routed);
+        self.forward(host, shards, times, (place, to), in_order, routed);
         None
     }
 
@@ -333,7 +333,7 @@ impl Requests {
         times: Times,
         (place, to): (Place, StoreId),
         in_order: bool,
-        routed: Routed,
+        routed: Box<Routed>,
     ) {
         let Some((shard, epoch)) = shards.epoch_of(place) else {
             unreachable!("{place:?} was looked up in this turn")
@@ -445,6 +445,7 @@ impl Requests {
         let mut here = Vec::new();
         while self.queues.has_ready() {
             for ordering_queue in self.queues.take_ready() {
+                self.queues.restart_timeouts(ordering_queue, times.mono_us);
                 while let Some(first) = self.queues.first(ordering_queue) {
                     let place = shards.place_for(&first.request);
                     let to = self.store_to_ask(host, shards, place, &first.ticket());
@@ -464,6 +465,9 @@ impl Requests {
     #[inline]
     pub(crate) fn finish(&mut self, host: &mut Host, ticket: &Ticket, outcome: ClientOutcome) {
         let effect = matches!(outcome, ClientOutcome::Done(_) | ClientOutcome::Unknown(_));
+        if matches!(outcome, ClientOutcome::Done(_)) {
+            self.queues.note_progress(ticket);
+        }
         self.queues.ended(ticket, effect);
         self.reply(host, ticket.id, outcome);
     }

@@ -18,6 +18,9 @@
 //! 6. A read whose answer is too large for its client comes back and is **deferred**: it keeps its position, but waits
 //!    until the driver resumes it (see `deferring`).
 //!
+//! Time that a request spends waiting for earlier ones does not count against its timeout, as long as these succeed: each
+//! success restarts the timeouts of those that wait after it (O5). If the first request is stuck, all fail in time.
+//!
 //! If a leader is lost with several writes in flight, rule 2 alone would allow only the last to be retried. So each
 //! write under one of this node's sessions is turned into a **question**: the shard says whether the write was applied,
 //! and if not, guarantees that it never will be. Questions are sent first, in reverse order, so that the applied writes
@@ -98,6 +101,8 @@ pub(crate) struct OrderingQueue {
     held: bool,
     /// The order of the earliest read that has been deferred since [`OrderingQueues::renew`].
     deferred_from: Option<u64>,
+    /// The order of the earliest request that has succeeded since [`OrderingQueues::restart_timeouts`].
+    succeeded_from: Option<u64>,
 }
 
 impl OrderingQueue {
@@ -113,6 +118,7 @@ impl OrderingQueue {
             hint: None,
             held: false,
             deferred_from: None,
+            succeeded_from: None,
         }
     }
 
@@ -270,6 +276,30 @@ impl OrderingQueues {
             self.ready.push(ticket.ordering_queue);
         } else if !queue.is_busy() {
             found.remove();
+        }
+    }
+
+    /// Records that a request has succeeded, for [`OrderingQueues::restart_timeouts`].
+    #[inline]
+    pub(crate) fn note_progress(&mut self, ticket: &Ticket) {
+        if !self.with_waiting.is_empty()
+            && let Some(queue) = self.queues.get_mut(&ticket.ordering_queue)
+            && !queue.waiting.is_empty()
+        {
+            queue.succeeded_from = Some(ticket.order.min(queue.succeeded_from.unwrap_or(u64::MAX)));
+        }
+    }
+
+    /// O5: restarts the timeouts of the requests that wait after one that has succeeded.
+    pub(crate) fn restart_timeouts(&mut self, key: OrderingQueueKey, now_us: u64) {
+        if let Some(queue) = self.queues.get_mut(&key)
+            && let Some(succeeded) = queue.succeeded_from.take()
+        {
+            for routed in queue.waiting.iter_mut().filter(|routed| routed.order > succeeded) {
+                let deadline_us = now_us.saturating_add(u64::from(routed.request.timeout_ms) * 1000);
+                routed.since_us = routed.since_us.max(now_us);
+                routed.deadline_us = routed.deadline_us.max(deadline_us);
+            }
         }
     }
 

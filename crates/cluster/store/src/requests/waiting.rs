@@ -82,6 +82,7 @@ impl Requests {
     pub(crate) fn tick(&mut self, host: &mut Host, shards: &Shards, times: Times) {
         self.end_late_forwards(host, shards, times);
         for queue in self.queues.waiting_keys() {
+            self.queues.restart_timeouts(queue, times.mono_us);
             let outage = self.outage_of_queue(host, shards, times, queue);
             let is_late = |routed: &Routed| {
                 host.deadlines.is_late(routed.deadline_us, times.mono_us)

@@ -8,12 +8,13 @@
 //! Codes such as A5 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::Budgeted;
-use quorate_proto::ForwardBody;
+use quorate_proto::{ForwardBody, Outcome};
 use quorate_raft::{Entry, Payload};
 use quorate_storage::ShardId;
 use quorate_storage::engine::{PreparedBatch, View};
 
 use super::Store;
+use crate::api::ClientOutcome;
 use crate::error::StoreError;
 use crate::membership::split::{apply_split, begin_split};
 use crate::model::{self, Applying, Lookups, Written, garbage};
@@ -270,14 +271,8 @@ impl Store {
             outcome,
             retry,
         } = ended;
-        let (outcome, mut op) = match retry {
-            None => {
-                let shard = self.shards[at].descriptor().shard;
-                return self
-                    .parts()
-                    .0
-                    .answer_after_delivery(shard, waiter, outcome, deadline_us);
-            }
+        let (outcome, mut op) = match retry.map(|retry| *retry) {
+            None => return self.answer_write(at, waiter, outcome, deadline_us),
             Some(Retry::Moved(address, op)) => (self.shards.stale_epoch(at, Some(address)), op),
             Some(Retry::Superseded(op)) => (outcome, op),
         };
@@ -288,6 +283,24 @@ impl Store {
                 self.requests.attempt_ended_here(&mut self.host, routed, outcome);
             }
             waiter => self.host.answer(waiter, outcome),
+        }
+    }
+
+    #[inline]
+    fn answer_write(&mut self, at: usize, waiter: Waiter, outcome: Outcome, deadline_us: u64) {
+        // A local client's answer skips the queue of pending actions, unless it would overtake something there.
+        let is_next = self.host.actions.is_empty() && self.services.pubsub.receipts.is_idle();
+        match (waiter, outcome) {
+            (Waiter::Client(ticket), Outcome::Done(answer)) if is_next => {
+                self.requests
+                    .finish(&mut self.host, &ticket, ClientOutcome::Done(answer));
+            }
+            (waiter, outcome) => {
+                let shard = self.shards[at].descriptor().shard;
+                self.parts()
+                    .0
+                    .answer_after_delivery(shard, waiter, outcome, deadline_us);
+            }
         }
     }
 }

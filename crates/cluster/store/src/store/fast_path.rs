@@ -1,52 +1,105 @@
-//! The fast path for the most common requests: single-key reads under a leader lease, and plain SETs.
+//! The fast path for requests that have nothing to wait for, at the worker that leads their shard.
 //!
-//! It skips routing and queueing, and applies only if this worker leads the shard and the request need not wait for
-//! anything. Otherwise it changes nothing, and the caller makes an ordinary request.
+//! Routing keeps a copy of each request, so that it can be sent again. The fast path does without: a read is answered at
+//! once under the leader's lease, and a small write goes straight into the next log entry, from which it is recovered if
+//! it has to be retried. If anything is in the way, nothing is changed, and the caller makes an ordinary request.
 
 use quorate_model_common::Budgeted;
-use quorate_proto::{Answer, Op, PlainSet, Query};
+use quorate_proto::{Answer, ForwardBody, Op, Query};
+use quorate_request::DATABASES_SLOT;
 
 use super::Store;
 use crate::api::{FastPath, RequestId, Target};
+use crate::model::{self, Admission, unsplittables};
 use crate::pending::routed::OrderingQueueKey;
+use crate::pending::waiters::{NewWrite, Waiter};
 use crate::replica::reads::ReadPolicy;
 use crate::shards::router::Place;
 use crate::time::Times;
 
-/// A fast-path read is not charged to this event-loop iteration's budget, so it must be small.
-const READ_ROWS_MAX: u64 = 64;
+/// The budget of a read of one string. It is so small that it is not charged to this event-loop iteration's.
+const STRING_ROWS_MAX: u64 = 64;
 
 impl Store {
-    /// The index of the local replica that leads a slot's shard, if it is taking requests.
+    /// The index of the replica at `place`, if it is here and takes requests as the leader.
     #[inline]
-    fn leader_of_slot(&self, slot: u16) -> Option<usize> {
-        let Place::Here(at) = self.shards.place_of_slot(slot)? else {
+    fn leader_at(&self, place: Option<Place>) -> Option<usize> {
+        let Place::Here(at) = place? else {
             return None;
         };
         let replica = &self.shards[at];
-        (replica.serves() && replica.raft.transferring_to().is_none() && replica.descriptor().has_slot(slot))
-            .then_some(at)
+        (replica.serves() && replica.raft.transferring_to().is_none()).then_some(at)
+    }
+
+    /// Whether the leader at `at` may answer a read from its applied state now.
+    #[inline(always)]
+    fn may_read(&mut self, times: Times, at: usize, queue: OrderingQueueKey, query: &Query) -> bool {
+        let (host, replica) = (&self.host, &mut self.shards[at]);
+        let is_next = !self.requests.has_ordering_queue(queue);
+        let must_wait = !is_next
+            || replica.read_policy(host, times, query, false) != ReadPolicy::Local
+            || replica.intercepts_read(query, false)
+            || replica.logged_write(query).is_some()
+            || replica.has_queued_write(query);
+        !must_wait
+    }
+
+    /// Whether the leader at `at` may put a write into its log now. Small writes have no key that is too long.
+    #[inline(always)]
+    fn may_write(&mut self, times: Times, at: usize, op: &mut Op) -> bool {
+        if model::weight_in_shared_entry(op).is_none()
+            || self.host.health.may_lack_space()
+            || self.shards[at].intercepts_write(op)
+        {
+            return false;
+        }
+        let (mut parts, ..) = self.parts();
+        let (model, context) = parts.lend(times, at);
+        matches!(model.admit(&context, op), Admission::Now)
+    }
+
+    /// Answers commands that travel as their words, in any database.
+    #[inline(never)]
+    fn read_commands(
+        &mut self,
+        times: Times,
+        slot: u16,
+        queue: OrderingQueueKey,
+        query: &Query,
+    ) -> Option<Answer> {
+        let dedicated =
+            unsplittables::of_query(query).and_then(|space| Some(self.shards.runs_in(space).next()?.1));
+        let at = self.leader_at(dedicated.or_else(|| self.shards.place_of_slot(slot)))?;
+        if model::moved_address(self.shards[at].descriptor(), query).is_some()
+            || !self.may_read(times, at, queue, query)
+        {
+            return None;
+        }
+        let (host, replica) = (&mut self.host, &mut self.shards[at]);
+        let rows = host.read_budget.rows();
+        let view = Budgeted::new(&*host.engine, rows);
+        let answer = self
+            .services
+            .read_commands(&view, &replica.lend().1, times, query);
+        host.read_budget.spend(rows - view.left());
+        answer.inspect(|_| replica.count_leased_read(host))
     }
 }
 
 impl FastPath for Store {
     fn read(&mut self, times: Times, stream: u64, slot: u16, query: &Query) -> Option<Answer> {
-        let at = self.leader_of_slot(slot)?;
-        let (host, replica, target) = (&mut self.host, &mut self.shards[at], Target::Slot(slot));
-        let is_next = !self
-            .requests
-            .has_ordering_queue(OrderingQueueKey { stream, target });
-        if !is_next
-            || replica.read_policy(host, times, query, false) != ReadPolicy::Local
-            || replica.intercepts_read(query, false)
-            || replica.logged_write(query).is_some()
-            || replica.has_queued_write(query)
-        {
+        let target = Target::Slot(slot);
+        let queue = OrderingQueueKey { stream, target };
+        if matches!(query, Query::Run(_) | Query::RunIn(_)) {
+            return self.read_commands(times, slot, queue, query);
+        }
+        let at = self.leader_at(self.shards.place_of_slot(slot))?;
+        if !self.shards[at].descriptor().has_slot(slot) || !self.may_read(times, at, queue, query) {
             return None;
         }
-        let view = Budgeted::new(&*host.engine, READ_ROWS_MAX);
-        let (_, shard) = replica.lend();
-        let answer = self.services.read_key(&view, &shard, times, query)?;
+        let (host, replica) = (&mut self.host, &mut self.shards[at]);
+        let view = Budgeted::new(&*host.engine, STRING_ROWS_MAX);
+        let answer = self.services.read_key(&view, &replica.lend().1, times, query)?;
         replica.count_leased_read(host);
         Some(answer)
     }
@@ -57,18 +110,38 @@ impl FastPath for Store {
         id: RequestId,
         stream: u64,
         slot: u16,
-        op: &Op,
+        body: &mut ForwardBody,
         timeout_ms: u32,
     ) -> bool {
+        let dedicated = (slot == DATABASES_SLOT)
+            .then(|| self.shards.dedicated_place(body))
+            .flatten();
+        let Some(at) = self.leader_at(dedicated.or_else(|| self.shards.place_of_slot(slot))) else {
+            return false;
+        };
+        let is_accepted = model::feature_of(body).is_none_or(|feature| self.host.knows(feature))
+            && !model::needs_session(body);
         let target = Target::Slot(slot);
-        if let Some(set) = PlainSet::of(op)
-            && let Some(at) = self.leader_of_slot(slot)
-            && self.shards[at].can_batch_set(&self.host, op)
+        if let ForwardBody::Write(op) = body
+            && is_accepted
+            && self.may_write(times, at, op)
             && let Some(ticket) =
                 self.requests
                     .write_here(&self.host, id, OrderingQueueKey { stream, target })
         {
-            self.shards[at].take_set(&mut self.host, times, (ticket, timeout_ms), (slot, set));
+            self.services.complete(op);
+            let write = NewWrite {
+                waiter: Waiter::Client(ticket),
+                deadline_us: times.mono_us.saturating_add(u64::from(timeout_ms) * 1000),
+                request: None,
+            };
+            self.shards[at].take_write(
+                &mut self.host,
+                times,
+                std::mem::replace(op, Op::Noop),
+                None,
+                write,
+            );
             return true;
         }
         false

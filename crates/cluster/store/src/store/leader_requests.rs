@@ -10,7 +10,7 @@ use quorate_proto::{Answer, ForwardBody, Op, Outcome, Session, SessionWrite};
 
 use super::Store;
 use super::read_queue::Reader;
-use crate::api::{ClientOutcome, ClientRequest, Refusal};
+use crate::api::{ClientOutcome, ClientRequest, FastPath, Refusal, Target};
 use crate::error::StoreError;
 use crate::membership::manage::manage;
 use crate::model::{self, Admission};
@@ -22,7 +22,20 @@ use crate::time::Times;
 
 impl Store {
     /// Takes a request of a client of this node.
-    pub(super) fn client(&mut self, times: Times, request: ClientRequest) -> Result<(), StoreError> {
+    pub(super) fn client(&mut self, times: Times, mut request: ClientRequest) -> Result<(), StoreError> {
+        if let (Target::Slot(slot), ForwardBody::Write(_), None) =
+            (request.target, &request.body, request.session)
+            && self.write(
+                times,
+                request.id,
+                request.stream,
+                slot,
+                &mut request.body,
+                request.timeout_ms,
+            )
+        {
+            return Ok(());
+        }
         if let Some(served) = self.services.serve_here(&request.body, times.mono_us) {
             let deadline_us = times.mono_us.saturating_add(u64::from(request.timeout_ms) * 1000);
             let reader = Reader::Unrouted {

@@ -15,7 +15,7 @@
 //! | `peers` | handles messages of other nodes |
 //! | `workers`, `worker_sync` | exchange messages with the other workers of the store |
 //! | `leader_requests` | takes requests as a leader |
-//! | `fast_path` | serves simple reads and plain SETs without routing them |
+//! | `fast_path` | serves requests that have nothing to wait for, without routing them |
 //! | `follower_reads` | serves reads as a follower |
 //! | `read_queue` | serves confirmed reads, long and cold ones by jobs |
 //! | `parts` | the components that serving a read borrows from the store |

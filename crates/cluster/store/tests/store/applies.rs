@@ -90,9 +90,10 @@ fn entries_wait_for_a_congested_engine_and_then_take_several_turns() {
     cluster.nodes[leader].disk.set_congested(true);
     (0..3000).for_each(|key| cluster.ask(leader, key, increment(key)));
     cluster.tick(30);
+    // 128 writes share an entry.
     assert_eq!(
         (cluster.leader(), unapplied(&cluster, leader)),
-        (Some(leader), 3000)
+        (Some(leader), 24)
     );
     cluster.nodes[leader].disk.set_congested(false);
     let store = &mut cluster.nodes[leader].store;
@@ -103,7 +104,7 @@ fn entries_wait_for_a_congested_engine_and_then_take_several_turns() {
         store.apply(cluster.times).unwrap();
     }
     assert!(store.has_backlog());
-    assert!((1000..2500).contains(&unapplied(&cluster, leader)));
+    assert!((8..20).contains(&unapplied(&cluster, leader)));
     cluster.run();
     assert_eq!(cluster.nodes[leader].replies.len(), 3000);
 }

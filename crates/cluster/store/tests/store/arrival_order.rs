@@ -13,7 +13,7 @@ scenes! {
     a_read_follows_a_write_in_another_database
     a_read_follows_a_forwarded_write
     a_read_does_not_follow_a_later_write
-    a_read_on_the_fast_path_follows_a_batched_set
+    a_read_on_the_fast_path_follows_a_write_on_it
     a_read_follows_a_script_and_the_writes_behind_it
     a_read_gives_up_on_a_write_that_stalls
     a_read_gives_up_on_a_script_that_stalls
@@ -69,11 +69,9 @@ fn a_read_does_not_follow_a_later_write(scene: &mut Scene) {
     assert_eq!(scene.ask([get("a"), delete("a")]), [value("1")]);
 }
 
-fn a_read_on_the_fast_path_follows_a_batched_set(scene: &mut Scene) {
-    let (times, ForwardBody::Write(set)) = (scene.cluster.times, put("a", "5")) else {
-        unreachable!()
-    };
-    assert!((scene.store()).write(times, RequestId(1), 2, kv::slot_of(b"a"), &set, 60_000));
+fn a_read_on_the_fast_path_follows_a_write_on_it(scene: &mut Scene) {
+    let (times, mut set) = (scene.cluster.times, put("a", "5"));
+    assert!((scene.store()).write(times, RequestId(1), 2, kv::slot_of(b"a"), &mut set, 60_000));
     assert_eq!(fast_get(scene, "a"), None);
     assert_eq!(fast_get(scene, "b"), Some(value("2")));
     assert_eq!(scene.ask([get("a")]), [OK, value("5")]);

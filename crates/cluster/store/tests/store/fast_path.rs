@@ -1,31 +1,41 @@
-//! The fast path is refused whenever a request would have to wait, for example for a lock.
+//! The fast path is refused whenever a request would have to wait, for example for a lock. Writes that share an entry
+//! end as if each had its own.
 
-use quorate_proto::{Answer, ForwardBody, Op, Query, Run};
+use quorate_proto::{Answer, ForwardBody, Op, Query, Reply, Run, Session, UnknownReason};
 use quorate_raft::Role;
-use quorate_store::{FastPath, ReadFrom, RequestId, kv};
+use quorate_request::session_id;
+use quorate_storage::StoreId;
+use quorate_store::{
+    ClientOutcome, ClientRequest, FastPath, Input, ReadFrom, RequestId, RouteMode, Target, kv,
+};
 
 use super::scene::*;
 
 scenes! {
-    the_sets_of_a_turn_share_an_entry_in_their_order
+    the_writes_of_a_turn_share_an_entry_in_their_order
     a_read_does_not_pass_a_set_of_its_connection
     the_fast_path_needs_a_lease
     the_fast_path_waits_for_what_a_follower_has_shown
     a_prepared_slot_closes_the_fast_path
-    sets_are_not_bundled_behind_a_split
-    a_bundled_set_breaks_a_watch_before_it_is_applied
+    a_split_refuses_only_the_writes_of_an_entry_whose_keys_it_takes
+    a_set_in_a_shared_entry_breaks_a_watch_before_it_is_applied
     sets_whose_entry_is_replaced_run_at_the_next_leader
+    writes_that_raft_refuses_run_at_the_next_leader
+    commands_of_any_database_are_read_at_once_but_not_past_a_write
+    a_shared_entry_within_its_budget_needs_no_job_and_a_longer_one_does
+    a_session_that_is_forgotten_between_two_of_its_writes_runs_only_the_first
+    a_request_that_waits_for_its_connection_keeps_its_time
+    a_stuck_request_fails_those_that_wait_for_it_in_time
 }
 
 const STREAM: u64 = 7;
 
 fn set(scene: &mut Scene, key: &str, value: &str) -> bool {
-    let ForwardBody::Write(op) = put(key, value) else {
-        unreachable!()
-    };
     let (times, slot) = (scene.cluster.times, kv::slot_of(key.as_bytes()));
     let id = RequestId(scene.store().under_way() as u64);
-    scene.store().write(times, id, STREAM, slot, &op, 60_000)
+    scene
+        .store()
+        .write(times, id, STREAM, slot, &mut put(key, value), 60_000)
 }
 
 fn read(scene: &mut Scene, key: &'static str) -> Option<Answer> {
@@ -35,13 +45,13 @@ fn read(scene: &mut Scene, key: &'static str) -> Option<Answer> {
         .read(times, STREAM, slot, &Query::Get { key: key.into() })
 }
 
-fn the_sets_of_a_turn_share_an_entry_in_their_order(scene: &mut Scene) {
+fn the_writes_of_a_turn_share_an_entry_in_their_order(scene: &mut Scene) {
     let before = scene.store().counters().proposals;
     assert!(set(scene, "a", "3") && set(scene, "b", "4") && set(scene, "a", "5"));
     scene.send(incr("a"), None);
     assert!(set(scene, "a", "9"));
     assert_eq!(scene.ask([]), [OK, OK, OK, Answer::Int(6), OK]);
-    assert_eq!(scene.store().counters().proposals - before, 3);
+    assert_eq!(scene.store().counters().proposals - before, 1);
     assert_eq!(scene.ask([get("a"), get("b")]), [value("9"), value("4")]);
     scene.digest();
 }
@@ -79,15 +89,17 @@ fn a_prepared_slot_closes_the_fast_path(scene: &mut Scene) {
     );
 }
 
-fn sets_are_not_bundled_behind_a_split(scene: &mut Scene) {
+fn a_split_refuses_only_the_writes_of_an_entry_whose_keys_it_takes(scene: &mut Scene) {
     // The split must not get its index before these.
     assert!(set(scene, "a", "3") && set(scene, "b", "4"));
     scene.send(split(), None);
-    assert!(!set(scene, "b", "5"));
-    assert_eq!(scene.ask([]), [OK, OK, OK]);
+    // The split leaves `b` in the shard.
+    assert!(set(scene, "b", "5") && set(scene, "a", "6") && set(scene, "b", "7"));
+    assert_eq!(scene.after(20), [OK; 6]);
+    assert_eq!(scene.ask([get("a"), get("b")]), [value("6"), value("7")]);
 }
 
-fn a_bundled_set_breaks_a_watch_before_it_is_applied(scene: &mut Scene) {
+fn a_set_in_a_shared_entry_breaks_a_watch_before_it_is_applied(scene: &mut Scene) {
     let marks = scene.ask([command(&[kv::commands::FINGERPRINT, "a"]).into_body(0, false)]);
     let exec = Run {
         is_transaction: true,
@@ -95,7 +107,7 @@ fn a_bundled_set_breaks_a_watch_before_it_is_applied(scene: &mut Scene) {
         ..command(&["incr", "a"])
     };
     // The same value, so that no fingerprint shows it.
-    assert!(set(scene, "a", "1"));
+    assert!(set(scene, "b", "2") && set(scene, "a", "1"));
     scene.ask([ForwardBody::Write(Op::Run(Box::new(exec)))]);
     assert_eq!(scene.ask([get("a")]), [value("1")]);
 }
@@ -113,4 +125,121 @@ fn sets_whose_entry_is_replaced_run_at_the_next_leader(scene: &mut Scene) {
     scene.cluster.rejoin(scene.leader);
     assert_eq!(scene.after(10), [OK, OK, OK]);
     assert_eq!(scene.ask([get("a"), get("b")]), [value("5"), value("4")]);
+}
+
+fn writes_that_raft_refuses_run_at_the_next_leader(scene: &mut Scene) {
+    assert!(set(scene, "a", "3"));
+    scene.send(incr("a"), None);
+    scene.send(incr("b"), None);
+    // The transfer begins before the turn's writes are proposed.
+    let to = StoreId(scene.followers()[0] as u64 + 1);
+    scene.input(Input::TransferLeader { shard: SHARD, to });
+    let answers = scene.after(10);
+    assert!(
+        answers.len() == 3 && answers.contains(&Answer::Int(3)),
+        "{answers:?}"
+    );
+    assert_ne!(scene.cluster.leader(), Some(scene.leader));
+    assert_eq!(scene.ask([get("a"), get("b")]), [value("4"), value("3")]);
+}
+
+fn commands_of_any_database_are_read_at_once_but_not_past_a_write(scene: &mut Scene) {
+    for (database, slot) in [(0, kv::slot_of(b"list")), (3, kv::DATABASES_SLOT)] {
+        let length = |scene: &mut Scene| {
+            let ForwardBody::Read(query) = command(&["llen", "list"]).into_body(database, false) else {
+                unreachable!()
+            };
+            let times = scene.cluster.times;
+            scene.store().read(times, STREAM, slot, &query)
+        };
+        let number = |number| Answer::Reply(Reply::of(|reply| reply.int(number)));
+        assert_eq!(length(scene), Some(number(0)));
+        scene.send(command(&["rpush", "list", "x"]).into_body(database, true), None);
+        assert_eq!(length(scene), None);
+        assert_eq!(scene.ask([]), [number(1)]);
+        assert_eq!(length(scene), Some(number(1)));
+    }
+}
+
+/// Each of the commands is within the budget of one, 768 rows. A string costs a row for each KiB.
+fn a_shared_entry_within_its_budget_needs_no_job_and_a_longer_one_does(scene: &mut Scene) {
+    assert_eq!(scene.ask([put("long", &"x".repeat(300 << 10))]), [OK]);
+    for (count, jobs) in [(4, 0), (30, 1)] {
+        let before = scene.store().counters();
+        let (entries, apply_jobs) = (before.proposals, before.apply_jobs);
+        for _ in 0..count {
+            scene.send(command(&["bitcount", "long"]).into_body(0, true), None);
+        }
+        assert_eq!(scene.ask([]).len(), count);
+        let after = scene.store().counters();
+        assert_eq!(
+            (after.proposals - entries, after.apply_jobs - apply_jobs),
+            (1, jobs)
+        );
+    }
+}
+
+fn a_session_that_is_forgotten_between_two_of_its_writes_runs_only_the_first(scene: &mut Scene) {
+    let client = session_id(scene.cluster.times.wall_ms, 1);
+    let session = |seq| Session {
+        client,
+        seq,
+        lowest: 1,
+        position: 0,
+    };
+    scene.send(incr("a"), Some(session(1)));
+    scene.send(ForwardBody::Write(Op::ForgetSessions { slot: 0 }), None);
+    scene.send(incr("a"), Some(session(2)));
+    scene.cluster.run();
+    let outcomes = scene.outcomes_at(scene.leader);
+    assert_eq!(
+        outcomes.last(),
+        Some(&ClientOutcome::Unknown(UnknownReason::Forgotten))
+    );
+    assert_eq!(scene.ask([get("a")]), [value("2")]);
+}
+
+/// Sends a write, a read, and a write that waits for them, on one connection and with a timeout of 100 ticks.
+fn send_write_read_write(scene: &mut Scene, last_timeout_ms: u32) {
+    for (id, body, timeout_ms) in [
+        (1, put("b", "3"), 5_000),
+        (2, get("b"), 5_000),
+        (3, incr("a"), last_timeout_ms),
+    ] {
+        scene.input(Input::Client(ClientRequest {
+            id: RequestId(id),
+            stream: STREAM,
+            target: Target::Shard(SHARD),
+            body,
+            session: None,
+            mode: RouteMode::Proxy,
+            read_from: ReadFrom::Leader,
+            timeout_ms,
+        }));
+    }
+}
+
+/// The first write takes 80 ticks, and the last waits for a lock for 60 more.
+fn a_request_that_waits_for_its_connection_keeps_its_time(scene: &mut Scene) {
+    scene.prepare_a(1);
+    scene.stall(true);
+    send_write_read_write(scene, 5_000);
+    assert_eq!(scene.after(80), []);
+    scene.stall(false);
+    assert_eq!(scene.after(60), [OK, value("3")]);
+    assert_eq!(scene.ask([commit(1)]), [OK, Answer::Int(11)]);
+}
+
+fn a_stuck_request_fails_those_that_wait_for_it_in_time(scene: &mut Scene) {
+    scene.stall(true);
+    send_write_read_write(scene, 5_500);
+    scene.cluster.tick(112);
+    let outcomes = scene.outcomes_at(scene.leader);
+    assert!(
+        outcomes.len() == 3
+            && !outcomes
+                .iter()
+                .any(|outcome| matches!(outcome, ClientOutcome::Done(_))),
+        "{outcomes:?}"
+    );
 }

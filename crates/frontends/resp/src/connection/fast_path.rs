@@ -1,10 +1,10 @@
-//! The fast path for simple commands on one key, such as GET and SET.
+//! The fast path for commands on one slot.
 //!
-//! Most of the cost of such a command is in creating, routing and tracking a request. So the session (a connection's
+//! Much of the cost of a small command is in creating, routing and tracking a request. So the session (a connection's
 //! state) first offers it directly to the store's [`FastPath`], which accepts it if this worker leads the key's shard
 //! and the command has nothing to wait for. Otherwise it takes the ordinary path.
 
-use quorate_proto::{Op, Query};
+use quorate_proto::{ForwardBody, Query};
 use quorate_store::{FastPath, ReadFrom, Target, Times};
 
 use super::dispatch::REQUESTS_PER_CALL;
@@ -78,14 +78,14 @@ impl ClientSession {
         &mut self,
         ctx: &mut ClientContext<'_>,
         slot: u16,
-        op: &Op,
+        body: &mut ForwardBody,
         shape: Shape,
     ) -> bool {
         let (id, stream) = (self.request_id(self.replies.next()), self.stream());
         let timeout_ms = ctx.node.config.request_timeout_ms;
         let is_taken = self
             .fast_path(ctx, slot)
-            .is_some_and(|(store, times)| store.write(times, id, stream, slot, op, timeout_ms));
+            .is_some_and(|(store, times)| store.write(times, id, stream, slot, body, timeout_ms));
         if is_taken {
             let entry_id = self.replies.push(Entry::Single {
                 shape,

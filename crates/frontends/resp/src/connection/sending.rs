@@ -194,10 +194,11 @@ impl ClientSession {
     /// Sends a write of `key`, whose answer becomes the reply.
     pub(crate) fn write(&mut self, ctx: &mut ClientContext<'_>, key: &[u8], op: Op, shape: Shape) -> Handled {
         let slot = slot_of(key);
-        if self.try_fast_write(ctx, slot, &op, shape) {
+        let mut body = ForwardBody::Write(op);
+        if self.try_fast_write(ctx, slot, &mut body, shape) {
             return Ok(());
         }
-        self.send_single(ctx, slot, ForwardBody::Write(op), shape)
+        self.send_single(ctx, slot, body, shape)
     }
 
     /// Sends a request for a slot, whose answer becomes the reply.

@@ -1,7 +1,7 @@
 //! Encoding of replies.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_proto::{Reply, ReplyCursor, Resp, Token};
+use quorate_proto::{Reply, ReplyCursor, Resp, Token, put_number_line};
 
 /// The version of the protocol that a connection speaks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -41,10 +41,11 @@ impl<'a> Writer<'a> {
         reply.write(self.protocol.into(), self.out);
     }
 
-    /// Like [`Writer::reply`], but writes an error in place of each token for which `reword` returns a text.
+    /// Like [`Writer::reply`], but writes an error in place of each token for which `reword` returns a text. It
+    /// is not asked about strings.
     #[inline]
     pub(crate) fn reworded_reply(&mut self, reply: &Reply, reword: impl Fn(&Token) -> Option<Vec<u8>>) {
-        let mut cursor = ReplyCursor::default();
+        let mut cursor = ReplyCursor::hiding_strings();
         loop {
             let mut error = None;
             cursor.write(reply, self.protocol.into(), usize::MAX, self.out, |token, _| {
@@ -164,27 +165,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Writes `kind`, a number and the line's end. The standard library's formatting would cost several times as much.
     fn header(&mut self, kind: u8, number: i64) {
-        let mut text = [0u8; 24];
-        let mut at = text.len() - 2;
-        text[at..].copy_from_slice(b"\r\n");
-        let mut rest = number.unsigned_abs();
-        loop {
-            at -= 1;
-            text[at] = b'0' + (rest % 10) as u8;
-            rest /= 10;
-            if rest == 0 {
-                break;
-            }
-        }
-        if number < 0 {
-            at -= 1;
-            text[at] = b'-';
-        }
-        at -= 1;
-        text[at] = kind;
-        self.out.put_slice(&text[at..]);
+        put_number_line(self.out, kind, number);
     }
 }
 

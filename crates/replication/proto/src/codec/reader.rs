@@ -1,5 +1,7 @@
 //! A bounds-checked cursor over the input.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use super::error::{DecodeError, DecodeProblem};
@@ -119,13 +121,19 @@ impl<'a> Reader<'a> {
     /// A byte string: a slice of the input, not a copy.
     #[inline]
     pub(crate) fn bytes(&mut self, what: &'static str) -> Result<Bytes, DecodeError> {
+        self.range(what).map(|range| self.source.slice(range))
+    }
+
+    /// A byte string, as its position in the input.
+    #[inline]
+    pub(crate) fn range(&mut self, what: &'static str) -> Result<Range<usize>, DecodeError> {
         let wanted: u64 = self.varint(what)?;
         let left = self.left();
         match usize::try_from(wanted) {
             Ok(length) if length <= left => {
                 let start = self.at;
                 self.at += length;
-                Ok(self.source.slice(start..self.at))
+                Ok(start..self.at)
             }
             _ => Err(self.error(what, DecodeProblem::Truncated { wanted, left })),
         }

@@ -31,7 +31,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         check: "a long entry is left to a job",
         file: "crates/cluster/store/src/replica/execute.rs",
         original: "self.state.txn.work(); `ended?;`",
-        replacement: "if ended.is_err() { (self.applied.index, self.applied.term) = (entry.index, entry.term); self.end_unchanged((entry.index, entry.term), Outcome::Done(Answer::Ok), None); self.state.txn.allow(u64::MAX); return Ok(()); }",
+        replacement: "if ended.is_err() { (self.applied.index, self.applied.term) = position; self.end_unchanged(position, Outcome::Done(Answer::Ok), None); self.state.txn.allow(u64::MAX); return Ok(()); }",
     },
     Mutant {
         area: "applying",

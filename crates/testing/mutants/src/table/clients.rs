@@ -10,10 +10,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "a session's write runs once and keeps its answer",
         file: "crates/cluster/store/src/replica/execute.rs",
-        original: "Standing::Settled(outcome) => `Ok(outcome)`,",
+        original: "Some(outcome) => `outcome`,",
         replacement: "match outcome {
-                Outcome::Done(_) => self.op(command).map(Outcome::Done),
-                refusal => Ok(refusal),
+                Outcome::Done(_) => Outcome::Done(self.op(command)?),
+                refusal => refusal,
             }",
     },
     Mutant {
@@ -75,8 +75,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "a session's write runs once and keeps its answer",
         file: "crates/cluster/store/src/replica/writes.rs",
-        original: "Ok(Standing::New(_)) => `Ok(None)`,",
-        replacement: "Ok(matches!(op, Op::Settle { .. }).then_some(Outcome::Done(quorate_proto::Answer::NeverRuns)))",
+        original: "found => `found`,",
+        replacement: "found.map(|found| found.or(matches!(op, Op::Settle { .. }).then_some(Outcome::Done(quorate_proto::Answer::NeverRuns))))",
     },
     Mutant {
         area: "sessions",
@@ -86,8 +86,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         check: "a session's write runs once and keeps its answer",
         file: "crates/models/common/src/sessions.rs",
         original: "if answer.answer == Answer::NeverRuns && !is_status {``",
-        replacement: "let row = SessionRow::decode(&bytes).map_err(|_| malformed(\"session row\"))?;
-            return Ok(Standing::New(Place(Some((row, bytes.len())))));",
+        replacement: "return Ok(None);",
     },
     Mutant {
         area: "outcomes",
@@ -106,9 +105,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "every outcome is what it says",
         file: "crates/cluster/store/src/replica/writes.rs",
-        original: "``for write in self.writes.pending.values_mut() { let is_over",
+        original: "``for write in &mut self.writes.pending { let is_over",
         replacement: "if !self.is_leader() {
-                for write in std::mem::take(&mut self.writes.pending).into_values() {
+                for write in std::mem::take(&mut self.writes.pending) {
                     if let Some(waiter) = write.waiter {
                         host.answer(waiter, Outcome::Superseded);
                     }
@@ -174,7 +173,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "equal positions have equal digests",
         file: "crates/cluster/store/src/replica/writes.rs",
-        original: "``if self.writes.payloads.is_empty() {",
+        original: "``if self.writes.new.is_empty() {",
         replacement: "self.applied.stamp_ms = times.wall_ms.max(self.applied.stamp_ms);",
     },
     Mutant {

@@ -90,8 +90,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/replica/apply.rs",
-        original: ".map(|command| `command.op`)",
-        replacement: "match command.op { Op::Run(mut run) => { run.watched.clear(); Op::Run(run) } Op::RunIn(mut to) => { to.run.watched.clear(); Op::RunIn(to) } op => op }",
+        original: "replaced.map(|op| `*op`)",
+        replacement: "match *op { Op::Run(mut run) => { run.watched.clear(); Op::Run(run) } Op::RunIn(mut to) => { to.run.watched.clear(); Op::RunIn(to) } op => op }",
     },
     Mutant {
         area: "transactions",

@@ -15,7 +15,7 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use bytes::Bytes;
-use quorate_proto::{self as proto, Command as LogCommand, Epoch, ForwardBody, Op, SessionTotals};
+use quorate_proto::{self as proto, Command as LogCommand, Commands, Epoch, ForwardBody, Op, SessionTotals};
 use quorate_raft::{Entry, Index, Payload};
 use quorate_request::{Address, Span};
 use quorate_storage::ShardId;
@@ -87,20 +87,20 @@ impl Witness {
     pub(crate) fn applied(&mut self, at_ns: u64, shard: ShardId, entry: &Entry) {
         let commands = match &entry.payload {
             Payload::ConfChange(_) => vec![None],
-            Payload::Normal(data) => match LogCommand::decode(data) {
+            Payload::Normal(data) => {
                 // Ordered key spaces have their own checker.
-                Ok(LogCommand {
-                    op: proto::Op::Ordered(_),
-                    ..
-                }) => return,
-                Ok(command) if command.op.feature() == Some(proto::Feature::OrderedKeys) => return,
-                Ok(command) => {
+                let is_ordered = |op: &Op| {
+                    matches!(op, Op::Ordered(_)) || op.feature() == Some(proto::Feature::OrderedKeys)
+                };
+                let commands = Commands::decode(data)
+                    .flatten()
+                    .filter(|command| !is_ordered(&command.op));
+                let single_writes = commands.flat_map(|command| {
                     let ops = command.op.into_single_writes().into_iter();
-                    ops.map(|op| Some(LogCommand { op, ..command })).collect()
-                }
-                // A leader's first entry is empty.
-                Err(_) => return,
-            },
+                    Vec::from_iter(ops.map(|op| Some(LogCommand { op, ..command })))
+                });
+                single_writes.collect()
+            }
         };
         self.answers.take();
         for command in commands {

@@ -1,40 +1,76 @@
-//! Checks that a worker answers each client request exactly once, and by its deadline.
+//! Checks that a worker answers each client request exactly once, and by its deadline. A request's timeout may start
+//! anew whenever an earlier request of its connection and target succeeds.
 
 use std::collections::BTreeMap;
 
-use quorate_store::{RequestId, Times};
+use quorate_store::{RequestId, Target, Times};
 
 use super::turn::Stop;
 use crate::violation::Violation;
 
-/// The requests that a worker has taken and not answered, each with its deadline by the node's monotonic clock.
+/// A connection, and the target of its requests.
+type Queue = (u64, Target);
+
+/// The requests that a worker has taken and not answered.
 #[derive(Default)]
-pub(super) struct Deadlines(BTreeMap<RequestId, u64>);
+pub(super) struct Deadlines {
+    /// By queue, and in the order of their arrival.
+    requests: BTreeMap<(Queue, u64), Waiting>,
+    places: BTreeMap<RequestId, (Queue, u64)>,
+    arrivals: u64,
+}
+
+struct Waiting {
+    id: RequestId,
+    timeout_us: u64,
+    /// When the timeout began, by the node's monotonic clock. `None` if it begins at the next tick.
+    since_us: Option<u64>,
+}
 
 impl Deadlines {
-    pub(super) fn taken(&mut self, id: RequestId, times: Times, timeout_ms: u32) {
-        self.0.insert(id, times.mono_us + u64::from(timeout_ms) * 1000);
+    pub(super) fn taken(&mut self, id: RequestId, queue: Queue, times: Times, timeout_ms: u32) {
+        self.arrivals += 1;
+        let waiting = Waiting {
+            id,
+            timeout_us: u64::from(timeout_ms) * 1000,
+            since_us: Some(times.mono_us),
+        };
+        self.answered(id, false);
+        self.places.insert(id, (queue, self.arrivals));
+        self.requests.insert((queue, self.arrivals), waiting);
     }
 
     /// Returns whether the request was waiting for an answer.
-    pub(super) fn answered(&mut self, id: RequestId) -> bool {
-        self.0.remove(&id).is_some()
+    pub(super) fn answered(&mut self, id: RequestId, has_succeeded: bool) -> bool {
+        let Some(place) = self.places.remove(&id) else {
+            return false;
+        };
+        self.requests.remove(&place);
+        if has_succeeded {
+            for (_, later) in self.requests.range_mut(place..(place.0, u64::MAX)) {
+                later.since_us = None;
+            }
+        }
+        true
     }
 
     /// Checks, after a tick, that no request is overdue by more than one tick.
-    pub(super) fn check(&self, times: Times, tick_us: u64) -> Result<(), Stop> {
-        let Some((id, due_us)) = self
-            .0
-            .iter()
-            .find(|(_, due_us)| **due_us + tick_us < times.mono_us)
-        else {
-            return Ok(());
-        };
-        let detail = format!("request {} was due {} us ago", id.0, times.mono_us - due_us);
-        Err(Stop::Violation(Violation::new(
-            "every request is answered by its deadline",
-            detail,
-        )))
+    pub(super) fn check(&mut self, times: Times, tick_us: u64) -> Result<(), Stop> {
+        for request in self.requests.values_mut() {
+            let due_us = *request.since_us.get_or_insert(times.mono_us) + request.timeout_us;
+            if due_us + tick_us < times.mono_us {
+                let detail = format!(
+                    "request {} was due {} us ago",
+                    request.id.0,
+                    times.mono_us - due_us
+                );
+                return Err(Stop::Violation(Violation::new(
+                    "every request is answered by its deadline",
+                    detail,
+                )));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -42,15 +78,38 @@ impl Deadlines {
 mod tests {
     use super::*;
 
+    const QUEUE: Queue = (1, Target::Slot(0));
+
+    fn at(mono_us: u64) -> Times {
+        Times { mono_us, wall_ms: 0 }
+    }
+
     #[test]
     fn a_late_answer_and_a_second_one_are_seen() {
-        let at = |mono_us| Times { mono_us, wall_ms: 0 };
         let mut deadlines = Deadlines::default();
-        deadlines.taken(RequestId(1), at(0), 5);
+        deadlines.taken(RequestId(1), QUEUE, at(0), 5);
         assert!(deadlines.check(at(6_000), 1_000).is_ok());
         assert!(deadlines.check(at(6_001), 1_000).is_err());
-        assert!(deadlines.answered(RequestId(1)));
+        assert!(deadlines.answered(RequestId(1), true));
         assert!(deadlines.check(at(6_001), 1_000).is_ok());
-        assert!(!deadlines.answered(RequestId(1)));
+        assert!(!deadlines.answered(RequestId(1), true));
+    }
+
+    #[test]
+    fn only_the_success_of_an_earlier_request_of_the_same_queue_gives_more_time() {
+        let other = (2, Target::Slot(0));
+        for (queue, answered, has_succeeded, is_in_time) in [
+            (QUEUE, 1, true, true),
+            (QUEUE, 1, false, false),
+            (QUEUE, 2, true, false),
+            (other, 1, true, false),
+        ] {
+            let mut deadlines = Deadlines::default();
+            deadlines.taken(RequestId(1), queue, at(0), 5);
+            deadlines.taken(RequestId(2), QUEUE, at(0), 5);
+            deadlines.answered(RequestId(answered), has_succeeded);
+            assert_eq!(deadlines.check(at(7_000), 1_000).is_ok(), is_in_time);
+            assert!(deadlines.check(at(14_000), 1_000).is_err());
+        }
     }
 }

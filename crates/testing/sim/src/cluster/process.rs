@@ -321,7 +321,7 @@ impl Process {
             .for_each(|worker| worker.store.begin_turn());
         turn.stop = self.work(times, &mut turn).err();
         if turn.ticked && turn.stop.is_none() {
-            let mut deadlines = self.workers.iter().map(|worker| &worker.deadlines);
+            let mut deadlines = self.workers.iter_mut().map(|worker| &mut worker.deadlines);
             turn.stop = deadlines.find_map(|deadlines| deadlines.check(times, tick_us).err());
         }
         let waiting = self

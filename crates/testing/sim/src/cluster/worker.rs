@@ -10,7 +10,7 @@
 use std::collections::VecDeque;
 
 use quorate_member::{Durable, LogQueue};
-use quorate_proto::{Answer, ForwardBody, Op, Query};
+use quorate_proto::{Answer, ForwardBody, Query};
 use quorate_raft::Entry;
 use quorate_storage::ShardId;
 use quorate_storage::disk::{PrefixedDisk, SimDisk};
@@ -105,7 +105,7 @@ impl Worker {
         !self.mail.is_empty()
     }
 
-    /// The named clients of scripted scenarios have no connection. Two in three of their requests are offered to the fast
+    /// The named clients of scripted scenarios have no connection. Two in three of their reads are offered to the fast
     /// path, so that the scenarios cover both paths.
     fn takes_fast_path(&mut self, times: Times, request: &ClientRequest) -> bool {
         let &ClientRequest {
@@ -114,7 +114,6 @@ impl Worker {
             target: Target::Slot(slot),
             session: None,
             read_from: ReadFrom::Leader,
-            timeout_ms,
             ..
         } = request
         else {
@@ -122,7 +121,8 @@ impl Worker {
         };
         match &request.body {
             _ if id.0.is_multiple_of(3) => false,
-            ForwardBody::Write(op) => self.store.write(times, id, stream, slot, op, timeout_ms),
+            // The store offers each write to the fast path itself.
+            ForwardBody::Write(_) => false,
             ForwardBody::Read(query) => {
                 let Some(answer) = self.store.read(times, stream, slot, query) else {
                     return false;
@@ -165,7 +165,12 @@ impl Worker {
                 Input::Shutdown => sessions.stop(self, times, turn)?,
                 // A change of members or a split has no deadline.
                 Input::Client(ref request) if !matches!(request.body, ForwardBody::Manage(_)) => {
-                    self.deadlines.taken(request.id, times, request.timeout_ms);
+                    self.deadlines.taken(
+                        request.id,
+                        (request.stream, request.target),
+                        times,
+                        request.timeout_ms,
+                    );
                 }
                 Input::Subscribers { count, .. } => turn.subscribers.push(count),
                 _ => {}
@@ -228,7 +233,8 @@ impl Worker {
                 sessions.defer(self, times, turn, read)?;
             }
             for (id, outcome) in std::mem::take(&mut self.store.effects().replies) {
-                match (self.deadlines.answered(id), Connection::of(id)) {
+                let has_succeeded = matches!(outcome, ClientOutcome::Done(_));
+                match (self.deadlines.answered(id, has_succeeded), Connection::of(id)) {
                     (_, None) => turn.replies.push((id, outcome)),
                     (true, Some(connection)) => {
                         sessions.complete(self, times, turn, (connection, id), outcome)?
@@ -355,13 +361,14 @@ impl FastPath for Worker {
         id: RequestId,
         stream: u64,
         slot: u16,
-        op: &Op,
+        body: &mut ForwardBody,
         timeout_ms: u32,
     ) -> bool {
-        let is_taken = self.store.write(times, id, stream, slot, op, timeout_ms);
+        let is_taken = self.store.write(times, id, stream, slot, body, timeout_ms);
         if is_taken {
             self.coverage.fast_writes += 1;
-            self.deadlines.taken(id, times, timeout_ms);
+            self.deadlines
+                .taken(id, (stream, Target::Slot(slot)), times, timeout_ms);
         }
         is_taken
     }
@@ -373,7 +380,12 @@ impl Driver for Worker {
     }
 
     fn submit(&mut self, times: Times, request: ClientRequest, room: Option<u32>) -> Result<(), Stop> {
-        self.deadlines.taken(request.id, times, request.timeout_ms);
+        self.deadlines.taken(
+            request.id,
+            (request.stream, request.target),
+            times,
+            request.timeout_ms,
+        );
         match room {
             Some(_) if is_forced_to_defer(request.id) => self.store.read_within(times, request, 0)?,
             Some(bytes_max) => self.store.read_within(times, request, bytes_max)?,

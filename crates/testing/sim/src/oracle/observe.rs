@@ -3,7 +3,7 @@
 //!
 //! Codes such as P7 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Command, PeerMessage, Service};
+use quorate_proto::{Commands, PeerMessage, Service};
 use quorate_raft::{Entry, Index, Payload, Role};
 use quorate_storage::ShardId;
 use quorate_storage::log::LogOp;
@@ -134,8 +134,10 @@ impl Oracles {
             let is_first = self.applied(cluster, (node, *shard), entry)?;
             if is_first
                 && let Payload::Normal(data) = &entry.payload
-                && let Ok(command) = Command::decode(data)
+                && let Some(Ok(command)) = Commands::decode(data).next()
             {
+                cluster.sim.counts.coverage.shared_entries +=
+                    u64::from(Commands::decode(data).nth(1).is_some());
                 self.shard_time.applied(*shard, command.stamp_ms, || {
                     let (applied, _) = cluster.nodes[node]
                         .process

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::{
-    Answer, Command, CommandError, ControlCommand, ControlQuery, ForwardBody, LossRow, Op, Recovery,
+    Answer, CommandError, Commands, ControlCommand, ControlQuery, ForwardBody, LossRow, Op, Recovery,
     decode_losses,
 };
 use quorate_raft::{Index, Payload, Term};
@@ -91,10 +91,11 @@ impl World {
             return found;
         };
         for entry in process.store_of(ShardId(shard)).log_entries(ShardId(shard)) {
-            if let Payload::Normal(data) = &entry.payload
-                && let Ok(command) = Command::decode(data)
-            {
-                for op in command.op.into_single_writes() {
+            if let Payload::Normal(data) = &entry.payload {
+                for op in Commands::decode(data)
+                    .flatten()
+                    .flat_map(|command| command.op.into_single_writes())
+                {
                     if let Op::Set { key, value, .. } = op {
                         found.insert(key.to_vec(), value.to_vec());
                     }

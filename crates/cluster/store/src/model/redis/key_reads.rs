@@ -1,10 +1,11 @@
-//! The fast path for GET and similar reads of one key, which need only the applied state.
+//! The fast path for reads that need nothing but the applied state.
 //!
 //! Codes such as T2 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::panics::contain;
-use quorate_model_redis::{self as kv, KeyCounts, Read, ReadTime};
-use quorate_proto::{Answer, Query};
+use quorate_model_redis::scripts::ScriptCall;
+use quorate_model_redis::{self as kv, KeyCounts, Read, ReadTime, watches};
+use quorate_proto::{Answer, Query, RunIn};
 use quorate_storage::engine::View;
 
 use crate::model::context::ShardState;
@@ -42,6 +43,43 @@ impl Services {
             contain(|| kv::query_counting(view, shard.descriptor.spaces(), time, query, &mut counts))
         else {
             return None;
+        };
+        self.key_counts += counts;
+        Some(answer)
+    }
+
+    /// Like [`Services::read_key`], for commands that travel as their words. Also returns `None` for a WATCH, a script,
+    /// and a reply that is long enough to be sent in parts.
+    pub(crate) fn read_commands(
+        &mut self,
+        view: &dyn View,
+        shard: &ShardState<'_>,
+        times: Times,
+        query: &Query,
+    ) -> Option<Answer> {
+        let (Query::Run(run) | Query::RunIn(RunIn { run, .. })) = query else {
+            return None;
+        };
+        let needs_leader = watches::asked(query).is_some()
+            || run.commands.iter().any(|words| ScriptCall::of(words).is_some());
+        if needs_leader || run.keys.iter().any(|key| key.len() > kv::KEY_BYTES_MAX) {
+            return None;
+        }
+        let (spaces, mut counts) = (shard.descriptor.spaces(), KeyCounts::default());
+        let time = ReadTime {
+            shard_ms: shard.applied.stamp_ms,
+            wall_ms: times.wall_ms,
+        };
+        let answer = match contain(|| kv::part(view, spaces, time, query, None)).ok()? {
+            Some(part) if part.next.is_some() => return None,
+            Some(part) => {
+                counts = part.counts;
+                Answer::Reply(part.tokens)
+            }
+            None => match contain(|| kv::query_counting(view, spaces, time, query, &mut counts)).ok()? {
+                Read::Answer(answer) => answer,
+                Read::ExpiredByWall { .. } => return None,
+            },
         };
         self.key_counts += counts;
         Some(answer)

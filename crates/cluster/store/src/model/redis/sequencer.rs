@@ -108,15 +108,6 @@ impl Sequencer {
         }
     }
 
-    /// Like [`Sequencer::proposed`], for a SET of `key` that goes into the SET batch at `index`.
-    #[inline]
-    pub(crate) fn set_proposed(&mut self, key: &[u8], index: Index, applied: Index) {
-        self.logged.add(key, index.0, applied.0);
-        if !self.watches.is_empty() {
-            self.watches.doubt(key, index.0);
-        }
-    }
-
     /// R8: the index of the last unapplied entry that writes a key of this read.
     #[inline]
     pub(crate) fn logged_write(&self, query: &Query, applied: Index) -> Option<Index> {

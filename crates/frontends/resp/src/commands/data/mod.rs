@@ -21,7 +21,7 @@ use quorate_model_redis::commands::spec::Route;
 use quorate_model_redis::commands::{Parser, Request, Words};
 use quorate_model_redis::scripts::ScriptCall;
 use quorate_model_redis::{DATABASES_SLOT, commands, cross_shard, slot_of};
-use quorate_proto::{Answer, Feature, Op, Run, Work};
+use quorate_proto::{Answer, Feature, ForwardBody, Op, Run, Work};
 use quorate_random::mix;
 use quorate_store::Blocked;
 
@@ -323,7 +323,13 @@ impl ClientSession {
             run.keys.push(Bytes::new());
         }
         let slot = self.slot_of(&run)?;
-        self.send_single(ctx, slot, run.into_body(database, writes), shape)?;
+        let is_plain = shape == Shape::Plain && !run.is_transaction && !is_anywhere;
+        let body = run.into_body(database, writes);
+        if matches!(&body, ForwardBody::Read(query) if is_plain && self.try_fast_read(ctx, slot, query, shape))
+        {
+            return Ok(());
+        }
+        self.send_single(ctx, slot, body, shape)?;
         if is_anywhere {
             ctx.forward_last();
         }

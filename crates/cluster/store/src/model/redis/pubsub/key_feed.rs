@@ -42,8 +42,7 @@ impl Report {
             Some(Waiter::Client(ticket)) => (Some(ticket.id), None),
             Some(Waiter::Session(routed)) => (Some(routed.ticket().id), None),
             Some(Waiter::Peer { store, id }) => (None, Some((*store, *id))),
-            // The SETs of a client that tracks keys never go into a SET batch.
-            Some(Waiter::None | Waiter::SetBatch(_)) | None => (None, None),
+            Some(Waiter::None) | None => (None, None),
         };
         match keys.filter(|_| self.bytes <= REPORT_BYTES_MAX) {
             Some(keys) if keys.is_empty() => {}

@@ -1,0 +1,110 @@
+//! The entries that a leader will propose at the end of this event-loop iteration, and the writes in them.
+//!
+//! Consecutive small writes of clients share an entry, whichever node they come from. Each keeps its own session and gets
+//! its own outcome (S8), so nothing but the cost depends on which writes share one.
+//!
+//! Codes such as S8 name rules in `docs/internals/rules.md`.
+
+use bytes::Bytes;
+use quorate_proto::{Command, Commands, EntryWriter, Op};
+
+use crate::pending::waiters::NewWrite;
+
+/// Limits that usually keep a shared entry small enough to be applied on the reactor thread: its size, and the sum of
+/// its writes' [weights](crate::model::weight_in_shared_entry).
+const BYTES_MAX: usize = 32 << 10;
+const WEIGHT_MAX: usize = 128;
+
+#[derive(Default)]
+pub(super) struct NewEntries {
+    /// The entries that take no more writes.
+    sealed: Vec<Bytes>,
+    /// The entry after those, unless it is empty.
+    open: EntryWriter,
+    /// The `stamp_ms` and `behind_ms` that all writes of the open entry have.
+    open_times: (u64, Option<u64>),
+    open_weight: usize,
+    /// The writes in their order, each with the number of entries before its own.
+    writes: Vec<(usize, NewWrite)>,
+}
+
+impl NewEntries {
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        self.sealed.len() + usize::from(!self.open.is_empty())
+    }
+
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.writes.is_empty()
+    }
+
+    /// Seals the open entry unless the command can join it. `weight` is `None` if the command needs an entry of its own.
+    /// Returns the number of entries before the command's.
+    #[inline]
+    pub(super) fn make_room(&mut self, command: &Command, weight: Option<usize>) -> usize {
+        let joins = weight.is_some_and(|weight| self.open_weight + weight <= WEIGHT_MAX)
+            && self.open.bytes() < BYTES_MAX
+            && self.open_times == (command.stamp_ms, command.behind_ms);
+        if !joins {
+            self.seal();
+        }
+        self.sealed.len()
+    }
+
+    /// Adds a command after [`NewEntries::make_room`].
+    #[inline]
+    pub(super) fn add(&mut self, command: &Command, weight: Option<usize>, write: NewWrite) {
+        let Some(weight) = weight else {
+            return self.add_alone(command.encode_to_bytes(), write);
+        };
+        self.open.add(command.session.as_ref(), &command.op);
+        self.open_times = (command.stamp_ms, command.behind_ms);
+        self.open_weight += weight;
+        self.writes.push((self.sealed.len(), write));
+    }
+
+    /// Adds an encoded entry with one write.
+    pub(super) fn add_alone(&mut self, entry: Bytes, write: NewWrite) {
+        self.seal();
+        self.writes.push((self.sealed.len(), write));
+        self.sealed.push(entry);
+    }
+
+    fn seal(&mut self) {
+        if !self.open.is_empty() {
+            let (stamp_ms, behind_ms) = self.open_times;
+            let behind_ms = behind_ms.expect("a cluster that shares entries logs its wall clocks");
+            self.sealed.push(self.open.finish(stamp_ms, behind_ms));
+            self.open_weight = 0;
+        }
+    }
+
+    /// The payloads to propose.
+    pub(super) fn payloads(&mut self) -> Vec<Bytes> {
+        self.seal();
+        self.sealed.clone()
+    }
+
+    /// Takes out the writes after they were proposed, each with the number of entries before its own.
+    pub(super) fn take_proposed(&mut self) -> impl ExactSizeIterator<Item = (usize, NewWrite)> {
+        self.sealed.clear();
+        self.writes.drain(..)
+    }
+
+    /// Takes out the writes that will not be proposed, with their operations.
+    #[cold]
+    pub(super) fn take_refused(&mut self) -> Vec<(NewWrite, Op)> {
+        self.seal();
+        let entries = std::mem::take(&mut self.sealed);
+        let commands = entries.iter().flat_map(Commands::decode);
+        let ops = commands.map(|command| command.expect("this store has encoded it").op);
+        self.writes.drain(..).map(|(_, write)| write).zip(ops).collect()
+    }
+
+    pub(super) fn free_buffers(&mut self) {
+        self.sealed.shrink_to_fit();
+        self.open.free_buffer();
+        self.writes.shrink_to_fit();
+    }
+}

@@ -1,0 +1,247 @@
+//! Log entries that several writes share, so that Raft, the log and the followers pay their cost per entry once.
+//!
+//! Sharing concerns only the encoding. The writes have the same times, but each keeps its own session, and is applied and
+//! answered as if it had an entry of its own.
+
+use bytes::Bytes;
+
+use crate::codec::{DecodeError, Reader, Wire, varint_len};
+use crate::command::{
+    COMMAND_VERSION, FLAG_SESSION, FLAG_SHARED, HEADER_BYTES, WITH_SHARED_ENTRIES, WITH_WALL_CLOCK, flags_of,
+    put_header, version_of,
+};
+use crate::{Command, Op, SessionWrite};
+
+/// The commands of a log entry, shared or not, in the order in which they take effect. Each is decoded when it is
+/// reached, and an error ends the iteration.
+#[derive(Debug)]
+pub struct Commands<'a> {
+    source: &'a Bytes,
+    /// Where the next command begins; `None` after the last.
+    at: Option<usize>,
+    /// The header of a shared entry, once it is read.
+    header: Header,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Header {
+    version: u8,
+    stamp_ms: u64,
+    behind_ms: u64,
+}
+
+impl<'a> Commands<'a> {
+    /// The commands in an entry's payload. Their keys and values are slices of `source`. The empty entry with which a
+    /// leader begins its term has none.
+    #[must_use]
+    #[inline]
+    pub fn decode(source: &'a Bytes) -> Self {
+        Self {
+            source,
+            at: (!source.is_empty()).then_some(0),
+            header: Header::default(),
+        }
+    }
+
+    #[inline]
+    fn take_shared(&mut self, at: usize) -> Result<Command, DecodeError> {
+        let mut reader = Reader::starting_at(self.source, at);
+        if at == 0 {
+            self.header = Header::take(&mut reader)?;
+        }
+        let session = match reader.byte("command flags")? {
+            0 => None,
+            FLAG_SESSION => Some(SessionWrite::take(&mut reader, "session")?),
+            flags => return Err(reader.unknown_tag("command flags", flags)),
+        };
+        let op = Op::take(&mut reader, "command")?;
+        // A split is applied by itself, and is recognized by the beginning of its entry.
+        if matches!(op, Op::Split(_)) || version_of(&op) > Some(self.header.version) {
+            return Err(Reader::new(self.source).unknown_tag("command version", self.header.version));
+        }
+        // A single write has an ordinary entry, so the first is never the last. Reading another one reports that.
+        self.at = Some(reader.at()).filter(|next| at == 0 || *next < self.source.len());
+        Ok(Command {
+            stamp_ms: self.header.stamp_ms,
+            behind_ms: Some(self.header.behind_ms),
+            session,
+            op,
+        })
+    }
+}
+
+impl Iterator for Commands<'_> {
+    type Item = Result<Command, DecodeError>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        Some(match self.at.take()? {
+            0 if self.source.get(1) != Some(&FLAG_SHARED) => Command::decode(self.source),
+            at => self.take_shared(at),
+        })
+    }
+}
+
+impl Header {
+    fn take(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let version = reader.version("command version", COMMAND_VERSION)?;
+        let flags = reader.byte("command flags")?;
+        if version < WITH_SHARED_ENTRIES {
+            return Err(reader.unknown_tag("command flags", flags));
+        }
+        Ok(Self {
+            version,
+            stamp_ms: u64::from_le_bytes(reader.array("command stamp")?),
+            behind_ms: reader.varint("wall clock")?,
+        })
+    }
+}
+
+/// Collects writes into one log entry. It keeps its buffer from entry to entry.
+#[derive(Debug, Default)]
+pub struct EntryWriter {
+    /// For each write: its flags, its session if it has one, and its operation.
+    writes: Vec<u8>,
+    count: usize,
+    /// The highest entry version that one of the operations requires.
+    version: Option<u8>,
+}
+
+impl EntryWriter {
+    /// Adds a write, whose deadlines must be absolute.
+    #[inline]
+    pub fn add(&mut self, session: Option<&SessionWrite>, op: &Op) {
+        self.writes.push(flags_of(session));
+        if let Some(session) = session {
+            session.put(&mut self.writes);
+        }
+        op.put(&mut self.writes);
+        self.count += 1;
+        self.version = self.version.max(version_of(op));
+    }
+
+    /// Whether no write was added since the last entry.
+    #[must_use]
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    /// The encoded size of the writes added so far.
+    #[must_use]
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.writes.len()
+    }
+
+    /// Returns the entry with the added writes and these times (see [`Command`]), and empties the writer. A single write
+    /// gets the same bytes as from [`Command::encode`].
+    ///
+    /// # Panics
+    ///
+    /// If no write was added.
+    pub fn finish(&mut self, stamp_ms: u64, behind_ms: u64) -> Bytes {
+        let version = self.version.take().unwrap_or(WITH_WALL_CLOCK);
+        let (version_and_flags, body) = match std::mem::take(&mut self.count) {
+            0 => panic!("an entry has a write"),
+            1 => ([version, self.writes[0]], &self.writes[1..]),
+            _ => ([version.max(WITH_SHARED_ENTRIES), FLAG_SHARED], &self.writes[..]),
+        };
+        let mut out = Vec::with_capacity(HEADER_BYTES + varint_len(behind_ms) + body.len());
+        put_header(&mut out, version_and_flags, stamp_ms, Some(behind_ms));
+        out.extend_from_slice(body);
+        self.writes.clear();
+        out.into()
+    }
+
+    /// Frees unused capacity.
+    pub fn free_buffer(&mut self) {
+        self.writes.shrink_to_fit();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Feature, Run, Session, feature_of, is_split};
+
+    const ENTRY: &[u8] = b"\x0e\x02\x09\0\0\0\0\0\0\0\x02\
+        \0\x08\x01a\
+        \x01\x07\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x03\x02\0\x05\0\0\0\0\0\0\0\x0a\x01b";
+
+    fn commands() -> [Command; 2] {
+        let session = Session {
+            client: 7,
+            seq: 3,
+            lowest: 2,
+            position: 0,
+        };
+        let command = |session, op| Command {
+            behind_ms: Some(2),
+            ..Command::new(9, session, op)
+        };
+        let fingerprint = 5;
+        [
+            command(None, Op::Delete { key: "a".into() }),
+            command(
+                Some(SessionWrite { session, fingerprint }),
+                Op::Persist { key: "b".into() },
+            ),
+        ]
+    }
+
+    fn encode(writer: &mut EntryWriter, commands: &[Command]) -> Bytes {
+        for command in commands {
+            writer.add(command.session.as_ref(), &command.op);
+        }
+        writer.finish(9, 2)
+    }
+
+    fn decode(entry: &[u8]) -> Result<Vec<Command>, DecodeError> {
+        Commands::decode(&Bytes::copy_from_slice(entry)).collect()
+    }
+
+    #[test]
+    fn a_shared_entry_keeps_its_bytes() {
+        assert_eq!(encode(&mut EntryWriter::default(), &commands()), ENTRY);
+        assert_eq!(decode(ENTRY).unwrap(), commands());
+        assert_eq!(feature_of(ENTRY), Some(Feature::SharedEntries));
+        assert!(!is_split(ENTRY) && Command::decode(&ENTRY.into()).is_err());
+    }
+
+    #[test]
+    fn a_single_write_has_an_ordinary_entry() {
+        let [plain, with_session] = commands();
+        let run = Run {
+            keys: vec!["a".into()],
+            commands: vec![vec!["lpop".into(), "a".into()]],
+            is_transaction: false,
+            watched: Vec::new(),
+            seed: 1,
+        };
+        let of_later_version = Command {
+            op: Op::Run(Box::new(run)),
+            ..plain.clone()
+        };
+        let mut writer = EntryWriter::default();
+        for command in [of_later_version, plain, with_session] {
+            let alone = [command];
+            let entry = encode(&mut writer, &alone);
+            assert_eq!(entry, alone[0].encode_to_bytes());
+            assert_eq!(decode(&entry).unwrap(), alone);
+        }
+    }
+
+    #[test]
+    fn an_entry_that_is_cut_short_or_has_a_wrong_version_or_flag_is_refused() {
+        assert_eq!(decode(&[]), Ok(Vec::new()));
+        for end in 1..ENTRY.len() {
+            assert!(decode(&ENTRY[..end]).is_err(), "cut at {end}");
+        }
+        for (at, byte) in [(0, 13), (0, COMMAND_VERSION + 1), (1, 3), (11, 2), (15, 2)] {
+            let mut changed = ENTRY.to_vec();
+            changed[at] = byte;
+            assert!(decode(&changed).is_err(), "byte {at}");
+        }
+    }
+}
