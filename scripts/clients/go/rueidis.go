@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -53,7 +54,7 @@ func checkRueidis(address, otherAddress string) {
 	expect("a message", "hello", next("a message", messages))
 
 	guarded := func(options rueidis.ClientOption) {
-		// The default of 20 ms for each of the lock's scripts is too little for a write to disks under load.
+		// This part checks exclusion, which must not depend on the machine's speed. checkFreeLocks has the default of 20 ms.
 		locker := must(rueidislock.NewLocker(rueidislock.LockerOption{ClientOption: options, TryNextAfter: time.Second}))
 		defer locker.Close()
 		for range 10 {
@@ -68,6 +69,37 @@ func checkRueidis(address, otherAddress string) {
 	workers.Go(func() { guarded(defaults) })
 	workers.Wait()
 	expect("a lock loses no update", 420, must(one.Do(ctx, one.B().Get().Key("rueidis:count").Build()).AsInt64()))
+
+	checkFreeLocks("a node with default settings", address)
+	checkFreeLocks("a node that is not taken for a cluster", otherAddress)
+}
+
+// checkFreeLocks has 16 goroutines take locks that nobody else wants, with the library's defaults. The goroutines share one
+// connection, and give up on a script after 20 ms. So this fails if each pipelined script waits for the commit of the one before.
+func checkFreeLocks(where, address string) {
+	const goroutines, locksEach = 16, 8
+	locker := must(rueidislock.NewLocker(rueidislock.LockerOption{ClientOption: rueidis.ClientOption{InitAddress: []string{address}}}))
+	defer locker.Close()
+
+	var taken atomic.Int32
+	// One pause of the machine also costs 20 ms, on Redis too. Scripts that wait for each other lose locks in every attempt.
+	for attempt := 1; attempt <= 3 && taken.Load() < goroutines*locksEach; attempt++ {
+		taken.Store(0)
+		var workers sync.WaitGroup
+		for worker := range goroutines {
+			workers.Go(func() {
+				for lock := range locksEach {
+					if _, unlock, err := locker.TryWithContext(ctx, fmt.Sprintf("%s:%d:%d:%d", where, attempt, worker, lock)); err == nil {
+						taken.Add(1)
+						unlock()
+					}
+				}
+			})
+		}
+		workers.Wait()
+		fmt.Printf("rueidislock, attempt %d through %s: %d of %d free locks\n", attempt, address, taken.Load(), goroutines*locksEach)
+	}
+	expect("free locks through "+where, goroutines*locksEach, taken.Load())
 }
 
 func failOverRueidis(t traffic, sentinels []string) {

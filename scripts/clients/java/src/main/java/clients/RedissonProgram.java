@@ -7,6 +7,7 @@ import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
+import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import org.redisson.Redisson;
 import org.redisson.api.BatchOptions;
@@ -20,6 +21,7 @@ import org.redisson.api.RedissonClient;
 import org.redisson.api.TransactionOptions;
 import org.redisson.api.options.LocalCachedMapOptions;
 import org.redisson.api.redisnode.RedisNodes;
+import org.redisson.client.RedisException;
 import org.redisson.config.Config;
 import org.redisson.config.ReadMode;
 
@@ -41,6 +43,9 @@ final class RedissonProgram implements Main.Program {
         var taken = other.<String>getBlockingQueue("redisson:jobs").takeAsync();
         one.getBlockingQueue("redisson:jobs").add("job");
         Expect.equal("a blocking queue", "job", taken.get(Expect.SECONDS, TimeUnit.SECONDS));
+
+        largeBatch(one, other, 1);
+        largeBatch(one, other, 1_000);
         one.shutdown();
         other.shutdown();
     }
@@ -127,6 +132,29 @@ final class RedissonProgram implements Main.Program {
         Expect.equal("a write before its commit", null, other.getMap("redisson:accounts").get("ann"));
         transaction.commit();
         Expect.equal("a write after its commit", 5, other.getMap("redisson:accounts").get("ann"));
+    }
+
+    /**
+     * A batch with default options is one pipeline, in which each put is a script. Redisson sends all of it again if it takes
+     * more than 3 s, so a server that commits the scripts one by one also increments the counter more than once.
+     */
+    private static void largeBatch(RedissonClient one, RedissonClient other, int maps) {
+        int puts = 10_000;
+        String what = "a batch of " + puts + " puts into " + maps + (maps == 1 ? " map" : " maps");
+        String prefix = "redisson:large:" + maps + ":";
+        var batch = one.createBatch();
+        batch.getAtomicLong(prefix + "count").incrementAndGetAsync();
+        for (int field = 0; field < puts; field++) {
+            batch.getMap(prefix + field % maps).putAsync(field, field);
+        }
+        try {
+            Expect.equal(what + " has all replies", 1 + puts, batch.execute().getResponses().size());
+        } catch (RedisException error) {
+            Expect.equal(what + " throws nothing", null, error.getClass());
+        }
+        Expect.equal(what + " runs once", 1L, other.getAtomicLong(prefix + "count").get());
+        int stored = IntStream.range(0, maps).map(map -> other.getMap(prefix + map).size()).sum();
+        Expect.equal(what + " stores them all", puts, stored);
     }
 
     private static BatchOptions atomic() {
