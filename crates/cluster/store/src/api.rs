@@ -217,7 +217,7 @@ pub enum Refusal {
     /// The request was not sent, because it depends on an earlier write that is not known to be applied (Q1).
     #[error("an earlier write of the pipeline has failed")]
     EarlierFailed,
-    /// The script needs keys of other slots, or was sent after one that does. The coordinator can run it (Q3).
+    /// The script needs keys of other slots. The coordinator can run it (Q3).
     #[error("the script needs keys of other slots")]
     LeavesSlot,
     /// Too many requests under way.

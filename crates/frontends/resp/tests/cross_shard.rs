@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use quorate_proto::{
-    Answer, CLUSTER_VERSION_MAX, COORDINATOR_SLOT, ForwardBody, Op, Query, Reply, UnknownReason,
+    Answer, CLUSTER_VERSION_MAX, COORDINATOR_SLOT, Feature, ForwardBody, Op, Query, Reply, UnknownReason,
+    Work,
 };
 use quorate_resp::PipelineOrder;
 use quorate_store::kv::commands::{self, Spec, spec::PipelineRole};
+use quorate_store::kv::scripts::gathered;
 use quorate_store::kv::slot_of;
 use quorate_store::{ClientOutcome, ClientRequest, Refusal, RouteMode, Target};
 
@@ -38,8 +40,10 @@ pub(crate) fn run(seed: u64) {
         every_write_keeps_the_order_that_it_declares,
         only_a_script_that_shows_its_keys_is_overtaken,
         work_is_not_announced_behind_a_write_that_failed,
+        requests_that_would_wait_for_each_other_are_gathered,
+        steps_wait_for_a_write_that_has_passed_them,
+        steps_that_have_not_run_are_sent_again,
         a_script_that_leaves_its_slot_is_sent_on_with_those_behind_it,
-        a_script_is_not_sent_on_once_a_later_one_has_run,
         mget_is_a_transaction_if_a_key_changes_between_its_looks,
     ];
     cases[seed as usize % cases.len()]();
@@ -57,14 +61,47 @@ fn send(node: &mut Harness, pipeline: &str) {
     node.line(&pipeline.replace("; ", "\r\n"));
 }
 
-/// For each request the key that has its slot, or `*` for the coordinator.
+/// The number of steps, if this is a gathered pipeline.
+fn steps(request: &ClientRequest) -> usize {
+    match &request.body {
+        ForwardBody::Write(Op::CrossShard(cross_shard)) => match &cross_shard.work {
+            Work::Run { run, .. } => gathered::steps(run).count(),
+            _ => 0,
+        },
+        ForwardBody::Write(op) => op.commands().map_or(0, |(_, run)| gathered::steps(run).count()),
+        _ => 0,
+    }
+}
+
+/// The answer to a gathered pipeline of which `count` steps have run and changed these keys.
+fn ran(count: usize, changed: &[&str]) -> ClientOutcome {
+    ClientOutcome::Done(Answer::Reply(Reply::of(|reply| {
+        reply.array(1 + count);
+        reply.array(changed.len());
+        changed.iter().for_each(|key| reply.bulk(key.as_bytes()));
+        (0..count).for_each(|_| reply.ok());
+    })))
+}
+
+fn succeed(request: &ClientRequest) -> ClientOutcome {
+    match steps(request) {
+        0 => OK,
+        count => ran(count, &[]),
+    }
+}
+
+/// For each request the key that has its slot, or `*` for the coordinator; and the number of steps if it is gathered.
 fn shown(requests: &[ClientRequest]) -> String {
     let name = |request: &ClientRequest| {
         let mut keys = (b'a'..=b'z')
             .map(|key| (slot_of(&[key]), key))
             .chain([(COORDINATOR_SLOT, b'*')]);
-        keys.find(|(slot, _)| request.target == Target::Slot(*slot))
-            .map_or('?', |(_, key)| key.into())
+        let found = keys.find(|(slot, _)| request.target == Target::Slot(*slot));
+        let key = found.map_or('?', |(_, key)| key.into());
+        match steps(request) {
+            0 => key.to_string(),
+            count => format!("{key}{count}"),
+        }
     };
     requests.iter().map(name).collect()
 }
@@ -98,9 +135,13 @@ fn a_pipeline_waits_where_its_order_asks_for_it() {
         ("SET a 1; MULTI; SET b 1; EXEC", ["ab", "a b", "a b"]),
         (
             "EVAL x 1 a; EVAL x 1 a; EVAL x 1 b; GET c",
-            ["aabc", "aa b c", "aa b c"],
+            ["aabc", "a a b c", "a a b c"],
         ),
-        ("SET a 1; EVAL x 1 a; GET a", ["aa a"; 3]),
+        ("SET a 1; EVAL x 1 a; GET a", ["aaa", "aa a", "aa a"]),
+        (
+            "SET a 1; PUBLISH news 1; SET b 1; PUBLISH news 2",
+            ["ab ??", "ab ??", "a ? b ?"],
+        ),
         (
             "GET a; RENAME a b; RENAME b c; GET c",
             ["a ** c", "a ** c", "a * * c"],
@@ -113,10 +154,78 @@ fn a_pipeline_waits_where_its_order_asks_for_it() {
         let orders = [PipelineOrder::Slot, PipelineOrder::Work, PipelineOrder::Full];
         for (order, expected) in orders.into_iter().zip(expected) {
             let mut node = session(order);
+            node.view.cluster_version = Feature::GatheredPipelines.since() - 1;
             send(&mut node, pipeline);
             expect_sent(&waves(&mut node, |_| OK), expected);
             assert!(node.session.has_answered());
         }
+    }
+}
+
+#[cfg_attr(test, test)]
+fn requests_that_would_wait_for_each_other_are_gathered() {
+    for (pipeline, expected) in [
+        ("EVAL x 1 a; EVAL x 1 a", "a2"),
+        ("EVAL x 1 a; EVAL x 1 b", "a b"),
+        ("EVAL x 1 a; EVAL x 1 b; EVAL x 1 c", "*3"),
+        ("EVAL x 1 a; TTL b; SETNX c 1; EVAL x 1 d; GET e; GET f", "*4 ef"),
+        ("GET a; SET b 1; EVAL x 1 a; EVAL x 1 b; EVAL x 1 c", "ab *3"),
+        ("SADD a 1; LPUSH b 1; SET e 1; SADD c 1; LPUSH d 1", "ae *3"),
+        ("SADD a 1; LPUSH b 1; GET e; SADD c 1; LPUSH d 1", "ae b c d"),
+        ("HSET a f 1; LPUSH q a; HSET b f 1; LPUSH q b", "ab qq"),
+        ("EVAL x 2 a b; EVAL x 2 b c", "*2"),
+        ("EVAL x 1 a; EVAL x 1 a; BLPOP a 0", "a2 a a"),
+        ("GET a; SET b 1; GET c; SET d 1", "abcd"),
+        (
+            "GET a; SET a 1; GET a; SET a 1; GET a; SET a 1; GET a",
+            "aaa a3 a",
+        ),
+    ] {
+        let mut node = session(PipelineOrder::Work);
+        send(&mut node, pipeline);
+        expect_sent(&waves(&mut node, succeed), expected);
+        assert_eq!(
+            node.output().lines().count(),
+            pipeline.split(';').count(),
+            "{pipeline}"
+        );
+    }
+}
+
+#[cfg_attr(test, test)]
+fn steps_wait_for_a_write_that_has_passed_them() {
+    let mut node = session(PipelineOrder::Work);
+    send(&mut node, "SADD a 1; LPUSH b 1; SET e 1; SADD c 1; LPUSH d 1");
+    for request in node.take() {
+        expect_sent(&shown(&node.requests), "");
+        node.complete(&request, OK);
+    }
+    expect_sent(&shown(&node.requests), "*3");
+}
+
+#[cfg_attr(test, test)]
+fn steps_that_have_not_run_are_sent_again() {
+    let error = ClientOutcome::Done(Answer::Reply(Reply::of(|reply| reply.error(b"ERR too much"))));
+    for (outcome, expected, reply) in [
+        (ran(1, &[]), "*5 *4", "+OK"),
+        (ran(3, &[]), "*5 d e", "+OK"),
+        (error, "*5 a b c d e", "+OK"),
+        (
+            ClientOutcome::NotApplied(Refusal::DiskFull),
+            "*5 a b c d e",
+            "+OK",
+        ),
+        (ClientOutcome::Unknown(UnknownReason::Timeout), "*5", "-UNKNOWN"),
+    ] {
+        let mut node = session(PipelineOrder::Work);
+        send(
+            &mut node,
+            "EVAL x 1 a; EVAL x 1 b; EVAL x 1 c; EVAL x 1 d; EVAL x 1 e",
+        );
+        let mut first = Some(outcome);
+        let sent = waves(&mut node, |request| first.take().unwrap_or(succeed(request)));
+        expect_sent(&sent, expected);
+        assert_eq!(node.output().matches(reply).count(), 5);
     }
 }
 
@@ -274,28 +383,15 @@ fn work_is_not_announced_behind_a_write_that_failed() {
 fn a_script_that_leaves_its_slot_is_sent_on_with_those_behind_it() {
     let mut node = session(PipelineOrder::Work);
     send(&mut node, "EVAL x 1 a; EVAL y 1 a; GET a");
-    for request in node.take() {
-        expect_sent(&shown(&node.requests), "");
-        node.complete(&request, LEFT);
-    }
-    assert!(node.requests.is_sorted_by_key(|request| request.id));
-    expect_sent(&waves(&mut node, |_| OK), "** a");
-    assert_eq!(node.output(), "+OK\r\n".repeat(3));
-    send(&mut node, "EVAL x 1 b; EVAL y 1 b");
-    assert_eq!(
-        waves(&mut node, |_| OK),
-        "* b",
-        "only the first is known to leave"
-    );
-}
-
-#[cfg_attr(test, test)]
-fn a_script_is_not_sent_on_once_a_later_one_has_run() {
-    let mut node = session(PipelineOrder::Work);
-    send(&mut node, "EVAL x 1 a; EVAL y 1 a");
     let mut first = Some(LEFT);
-    expect_sent(&waves(&mut node, |_| first.take().unwrap_or(OK)), "aa");
-    assert!(node.output().starts_with("-NOTAPPLIED a later command"));
+    let sent = waves(&mut node, |request| first.take().unwrap_or(succeed(request)));
+    expect_sent(&sent, "a2 *2 a");
+    assert_eq!(node.output(), "+OK\r\n".repeat(3));
+    // Only the first is known to leave.
+    for (script, expected) in [("EVAL x 1 b", "*"), ("EVAL y 1 b", "b")] {
+        send(&mut node, script);
+        expect_sent(&waves(&mut node, succeed), expected);
+    }
 }
 
 #[cfg_attr(test, test)]
@@ -401,11 +497,11 @@ fn the_setting_makes_writes_over_slots_one_request() {
 
 #[test]
 fn no_two_commands_of_a_connection_draw_the_same_random_numbers() {
-    // The connection is never idle, and has more scripts than a chain has links.
-    for (line, count) in [("SPOP a", 100), ("EVAL x 1 a", 66_000)] {
-        let (mut node, mut seeds) = (session(PipelineOrder::Work), BTreeSet::new());
+    // The connection is never idle.
+    for line in ["SPOP a", "EVAL x 1 a"] {
+        let (mut node, mut seeds) = (session(PipelineOrder::Slot), BTreeSet::new());
         node.line(line);
-        for nth in 0..count {
+        for nth in 0..1000 {
             node.wall_ms += u64::from(nth < 100);
             node.line(line);
             let request = node.requests.remove(0);
@@ -454,6 +550,19 @@ fn a_write_over_slots_invalidates_the_cache_of_its_own_client_with_the_reply() {
 }
 
 #[test]
+fn a_gathered_pipeline_invalidates_only_the_keys_that_it_has_changed() {
+    let mut node = session(PipelineOrder::Work);
+    let mut store = FakeStore::new(node.view.routes.clone());
+    for line in ["HELLO 3", "CLIENT TRACKING ON", "GET a", "GET z"] {
+        node.ask(&mut store, line);
+    }
+    send(&mut node, "EVAL x 1 a; EVAL x 1 b; EVAL x 1 c");
+    expect_sent(&waves(&mut node, |_| ran(3, &["z"])), "*3");
+    let invalidation = ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nz\r\n";
+    assert_eq!(node.output(), "+OK\r\n".repeat(3) + invalidation);
+}
+
+#[test]
 fn an_mget_that_is_too_long_for_a_transaction_goes_key_by_key_unless_the_cluster_is_atomic() {
     for (is_atomic, expected) in [
         (false, "*2\r\n$1\r\n1\r\n$1\r\n2\r\n"),
@@ -475,14 +584,6 @@ fn an_mget_that_is_too_long_for_a_transaction_goes_key_by_key_unless_the_cluster
         });
         assert_eq!(node.output(), expected);
     }
-}
-
-/// Seed 445 of the profile `transactions`. Two reads of other slots had passed the script, and so the third was let go too.
-#[test]
-fn a_read_waits_for_the_script_of_its_slot_although_others_have_passed() {
-    let mut node = session(PipelineOrder::Slot);
-    send(&mut node, "EVAL x 1 a; GET b; GET c; GET a");
-    expect_sent(&waves(&mut node, |_| OK), "abc a");
 }
 
 /// Seed 726 of the profile `transactions`. The last push needs only the transaction, whose refusal counted for nothing.

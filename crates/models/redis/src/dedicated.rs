@@ -50,7 +50,8 @@ fn unsplittable_of_run(RunIn { database, run }: &RunIn) -> Option<Unsplittable> 
 }
 
 /// Whether a command works on what all databases share, such as scripts and functions.
-fn is_common(command: &[Bytes]) -> bool {
+#[must_use]
+pub fn is_common(command: &[Bytes]) -> bool {
     let spec = command.first().and_then(|name| commands::find(name));
     spec.is_some_and(|spec| spec.is_common_to_databases)
         || is_on_libraries(command)

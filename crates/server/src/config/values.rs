@@ -26,9 +26,9 @@ pub enum RedisMode {
 pub enum PipelineOrder {
     /// Only commands that share a slot keep their order.
     Slot,
-    /// Also, pushes, messages, scripts and transactions wait for the writes before them.
+    /// Also, pushes, messages, scripts and transactions follow the writes before them.
     Work,
-    /// All commands keep their order, at a round trip for each change of slot.
+    /// All commands keep their order. Pipelines on several slots go through the coordinator.
     Full,
 }
 

@@ -6,6 +6,7 @@
 use quorate_proto::Answer;
 use quorate_store::{ClientOutcome, RequestId};
 
+use super::pipeline::Completed;
 use super::reply::{Shape, long};
 use super::reply_queue::Entry;
 use super::{ClientContext, ClientSession};
@@ -16,23 +17,33 @@ impl ClientSession {
     /// Takes the outcome of a request, and ignores it if the request is unknown. Resumes parsing if that had stopped
     /// because too much was in flight.
     pub fn complete(&mut self, id: RequestId, outcome: ClientOutcome, ctx: &mut ClientContext<'_>) {
-        if self
-            .pipeline
-            .complete(&mut self.replies, id.0 as u32, &outcome, ctx.requests)
-        {
-            self.take_outcome(id, outcome, ctx);
-        } else {
-            self.invalidate_own_write(id, ctx);
+        match self.pipeline.complete(&mut self.replies, id.0 as u32, &outcome) {
+            Completed::Final => {
+                self.pipeline.release(&mut self.replies, ctx.requests);
+                self.take_outcome(id, outcome, ctx);
+            }
+            Completed::Rerouted => self.invalidate_own_write(id, ctx),
+            Completed::Gathered(changed) => {
+                self.flow.forget_deferred(id);
+                self.invalidate_own_keys(changed.as_deref(), ctx);
+            }
         }
-        self.take_refusals(ctx);
+        self.release_held(ctx);
         self.advance(ctx);
     }
 
-    /// Completes the requests that the pipeline has refused to send, as not applied.
+    /// Sends the held requests that have nothing left to wait for.
     #[inline]
-    pub(crate) fn take_refusals(&mut self, ctx: &mut ClientContext<'_>) {
-        while let Some((id, refusal)) = self.pipeline.next_refused() {
-            self.take_outcome(id, ClientOutcome::NotApplied(refusal), ctx);
+    pub(crate) fn release_held(&mut self, ctx: &mut ClientContext<'_>) {
+        self.pipeline.release(&mut self.replies, ctx.requests);
+        self.take_ended(ctx);
+    }
+
+    /// Completes the requests that the pipeline has refused, or has sent as steps of a gathered pipeline.
+    #[inline]
+    pub(crate) fn take_ended(&mut self, ctx: &mut ClientContext<'_>) {
+        while let Some((id, outcome)) = self.pipeline.next_ended() {
+            self.take_outcome(id, outcome, ctx);
             self.drain();
         }
     }

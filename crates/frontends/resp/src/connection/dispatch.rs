@@ -4,7 +4,9 @@
 use quorate_proto::Feature;
 
 use super::input::Stage;
+use super::reply_queue::Entry;
 use super::{ClientContext, ClientSession, sending};
+use crate::commands::data::Prepared;
 use crate::commands::table::{self, CommandSpec};
 use crate::commands::{data, once};
 use crate::failure::{Failure, Handled};
@@ -27,6 +29,14 @@ impl ClientSession {
             self.write_next_slice();
         }
         self.ask_rest(ctx);
+        self.run_input(ctx);
+        if self.pipeline.unsent() > 0 && !self.has_yielded() {
+            self.release_held(ctx);
+        }
+    }
+
+    #[inline(always)]
+    fn run_input(&mut self, ctx: &mut ClientContext<'_>) {
         let enough = ctx.requests.len() + REQUESTS_PER_CALL;
         for commands in 0.. {
             let must_log_in = !self.is_logged_in() && {
@@ -91,14 +101,35 @@ impl ClientSession {
         self.count(&args, reply_start, ctx);
         self.mute(reply_start);
         self.output.end_reply();
+        if ctx.requests.len() > sent {
+            let has_more_input = !self.input.buffer().is_empty();
+            self.pipeline.follow(self.pipeline_rules(ctx));
+            self.pipeline
+                .admit(&mut self.replies, ctx.requests, sent, has_more_input);
+            if self.pipeline.lacks_words(reply_start.entry_id) {
+                self.give_words(reply_start.entry_id, &args, ctx);
+            }
+        }
         let frame = self.input.recycle(args);
         self.time(reply_start.entry_id, frame);
-        if ctx.requests.len() > sent {
-            self.pipeline
-                .follow(self.pipeline_order(ctx), self.allows_cross_shard(ctx));
-            self.pipeline.admit(&mut self.replies, ctx.requests, sent);
+        self.take_ended(ctx);
+    }
+
+    /// Tells the pipeline the command behind a compact operation that it holds, so that the command can be gathered.
+    #[inline(never)]
+    fn give_words(&mut self, entry_id: u32, args: &Args, ctx: &ClientContext<'_>) {
+        let inner = args.is(0, "once").then(|| once::inner(args)).flatten();
+        let args = inner.as_ref().map_or(args, |(_, args)| args);
+        if matches!(self.replies.get_mut(entry_id), Some(Entry::Single { .. }))
+            && self.routing.database == 0
+            && let Ok(spec) = table::look_up(args)
+            && spec.handler.is_none()
+            && !spec.alone
+            && data::is_known(spec, ctx)
+        {
+            let run = self.run_of(ctx, vec![Prepared::new(spec, args)], None);
+            self.pipeline.give_words(run);
         }
-        self.take_refusals(ctx);
     }
 
     /// Refuses a command, postpones it, queues it for EXEC, or dispatches it.
@@ -147,8 +178,7 @@ impl ClientSession {
         self.audit_executed();
     }
 
-    /// Postpones a command that depends on another shard: a PUBLISH until earlier commands have ended, a script or
-    /// function until its code is fetched. Returns whether the command waits.
+    /// Postpones a script or function until its code is fetched from another shard. Returns whether the command waits.
     fn postpone(&mut self, spec: &'static CommandSpec, args: &Args, ctx: &mut ClientContext<'_>) -> bool {
         if self.is_in_script_shard(ctx.node)
             || !ctx.node.has_queues()
@@ -159,9 +189,6 @@ impl ClientSession {
         let inner = (spec.name == "once").then(|| once::inner(args)).flatten();
         let (spec, command) = inner.as_ref().map_or((spec, args), |(spec, args)| (*spec, args));
         let waits = match spec.name {
-            "publish" | "spublish" if self.transaction.is_none() => self
-                .order
-                .publish_waits(self.replies.next(), self.replies.is_empty()),
             "fcall" | "fcall_ro" if self.transaction.is_none() => {
                 self.fetch_functions([command.bytes(1)].into(), ctx)
             }

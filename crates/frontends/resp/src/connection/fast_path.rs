@@ -22,8 +22,7 @@ impl ClientSession {
         ctx: &'c mut ClientContext<'_>,
         slot: u16,
     ) -> Option<(&'c mut dyn FastPath, Times)> {
-        self.pipeline
-            .follow(self.pipeline_order(ctx), self.allows_cross_shard(ctx));
+        self.pipeline.follow(self.pipeline_rules(ctx));
         // The store has not seen `ctx.requests` yet. If there are many, assume a conflict instead of searching them.
         let may_overtake = ctx.requests.len() > REQUESTS_PER_CALL
             || ctx

@@ -16,8 +16,6 @@ pub(crate) struct Order {
     pub(crate) is_held: bool,
     /// The entry id of the group that still has requests to send.
     sending: Option<u32>,
-    /// The entry id that follows that of the last PUBLISH.
-    after_publish: u32,
 }
 
 impl Order {
@@ -62,13 +60,5 @@ impl Order {
 
     pub(crate) fn is_sending(&self) -> bool {
         self.sending.is_some()
-    }
-
-    /// Whether a PUBLISH with this entry id must wait for earlier commands, so that a subscriber finds what was written
-    /// before the message. It need not if nothing is in flight (`is_first`), or if it directly follows another PUBLISH.
-    pub(crate) fn publish_waits(&mut self, entry_id: u32, is_first: bool) -> bool {
-        let waits = !is_first && entry_id != self.after_publish;
-        self.after_publish = entry_id.wrapping_add(u32::from(!waits));
-        waits
     }
 }

@@ -77,6 +77,8 @@ pub(crate) struct ReplyQueue {
     detached: u32,
     /// The sum of the entries' `bytes`.
     bytes: usize,
+    /// How many entries had their reply from the start, such as QUEUED.
+    immediate: usize,
     /// Commands whose replies are ready, until the driver takes them for the latency metrics.
     pub(crate) answered: Answered,
     pub(crate) muting: Muting,
@@ -87,6 +89,7 @@ struct Item {
     entry: Entry,
     /// The approximate memory of the entry's command and answers.
     bytes: usize,
+    is_immediate: bool,
     /// Set in the first entry of a command that is timed.
     call: Option<Call>,
     counters: Option<CommandCounters>,
@@ -97,6 +100,11 @@ struct Item {
 impl ReplyQueue {
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
+    }
+
+    /// The number of entries whose replies come from elsewhere, and may be long.
+    pub(crate) fn requests(&self) -> usize {
+        self.entries.len() - self.immediate
     }
 
     pub(crate) fn shrink(&mut self) {
@@ -121,8 +129,11 @@ impl ReplyQueue {
     /// Appends an entry, and returns its id.
     pub(crate) fn push(&mut self, entry: Entry) -> u32 {
         let entry_id = self.next();
+        let is_immediate = matches!(entry, Entry::Encoded(_));
+        self.immediate += usize::from(is_immediate);
         self.entries.push_back(Item {
             entry,
+            is_immediate,
             bytes: 0,
             call: None,
             counters: None,
@@ -171,6 +182,21 @@ impl ReplyQueue {
     ) -> Option<Footprint> {
         let item = self.entries.get_mut(entry_id.wrapping_sub(self.head) as usize)?;
         std::mem::replace(&mut item.footprint, footprint)
+    }
+
+    /// The footprint of an entry whose request has no outcome yet.
+    #[inline]
+    pub(crate) fn footprint(&self, entry_id: u32) -> Option<Footprint> {
+        self.entries
+            .get(entry_id.wrapping_sub(self.head) as usize)?
+            .footprint
+    }
+
+    /// The footprints of this entry and the later ones with their ids, in order.
+    pub(crate) fn footprints_from(&self, entry_id: u32) -> impl Iterator<Item = (u32, Footprint)> {
+        let all = self.entries.iter().enumerate();
+        all.skip(entry_id.wrapping_sub(self.head) as usize)
+            .filter_map(|(at, item)| Some((self.head.wrapping_add(at as u32), item.footprint?)))
     }
 
     /// The footprints of the earlier entries with their ids, nearest first.
@@ -224,6 +250,7 @@ impl ReplyQueue {
         let item = self.entries.pop_front()?;
         self.head = self.head.wrapping_add(1);
         self.bytes -= item.bytes;
+        self.immediate -= usize::from(item.is_immediate);
         if let Some(call) = item.call {
             self.answered.push(call);
         }

@@ -9,7 +9,7 @@ use quorate_proto::{COORDINATOR_SLOT, CrossShard, Feature, ForwardBody, Op, Quer
 use quorate_store::{ClientOutcome, ClientRequest, ReadFrom, RequestId, RouteMode};
 
 use super::part::MakePart;
-use super::pipeline::PipelineOrder;
+use super::pipeline::{PipelineOrder, Rules};
 use super::reply::Shape;
 use super::reply_queue::Entry;
 use super::scatter_gather::{Gather, Group, Unsent};
@@ -41,6 +41,17 @@ impl ClientSession {
         match self.routing.mode {
             RouteMode::Proxy => ctx.node.config.pipeline_order,
             RouteMode::Redirect => PipelineOrder::Slot,
+        }
+    }
+
+    /// What the connection's pipeline goes by.
+    #[inline]
+    pub(crate) fn pipeline_rules(&self, ctx: &ClientContext<'_>) -> Rules {
+        Rules {
+            order: self.pipeline_order(ctx),
+            allows_cross_shard: self.allows_cross_shard(ctx),
+            may_gather: ctx.node.knows(Feature::GatheredPipelines),
+            is_tracking: self.tracking.is_some(),
         }
     }
 
@@ -84,7 +95,7 @@ impl ClientSession {
         if let Some((part, request)) = next {
             let sent = ctx.requests.len();
             self.send_part(entry_id, part, request, ctx);
-            self.pipeline.admit(&mut self.replies, ctx.requests, sent);
+            self.pipeline.admit(&mut self.replies, ctx.requests, sent, false);
         } else if let Some((shape, answer)) = group.whole_answer() {
             let single = (shape, group.protocol, group.slot, false);
             self.complete_single(entry_id, single, ClientOutcome::Done(answer), ctx);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use quorate_proto::{Reply, Token};
 use quorate_storage::engine::EngineError;
 
 use super::Failure;
@@ -15,6 +16,11 @@ pub(super) const REPLY_BYTES_MAX: usize = VALUE_BYTES_MAX as usize + (32 << 10);
 
 pub(super) const REPLY_TOO_LONG: Failure =
     Failure::new("ERR the reply would be longer than 64 MiB; ask for less at a time");
+
+/// Whether a command was refused for the length of its reply.
+pub(crate) fn is_too_long(reply: &Reply) -> bool {
+    matches!(reply.tokens().next(), Some(Token::Error(text)) if text == REPLY_TOO_LONG.text())
+}
 
 /// Fails if a reply of this size is too long. Every command is checked when it ends. Commands that can repeat
 /// a value, or stop early, also check as they go.

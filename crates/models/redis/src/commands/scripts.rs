@@ -19,6 +19,13 @@ commands! {
         arity: -6, writes: true, feature: Queues, order: Announces,
     }
 
+    /// Begin a step of a gathered pipeline
+    BEGIN_STEP => refuse {
+        // Only the coordinator stores the answers of steps under ONCE, whose markers have more than their flags.
+        arity: 2, feature: GatheredPipelines,
+        reach: Some(|words| if words.get(1).is_some_and(|step| step.len() > 1) { Reach::Everything } else { Reach::NamedKeys }),
+    }
+
     /// Get a script's text
     FIND_SCRIPT => find_script {
         arity: 2, feature: Queues, is_common_to_databases: true,
@@ -42,6 +49,8 @@ commands! {
 
 /// The internal command that carries a [`ScriptCall`](crate::scripts::ScriptCall). Clients cannot send it.
 pub const RUN_SCRIPT: &str = "run script";
+/// The internal command that marks a [`Step`](crate::scripts::gathered::Step).
+pub const BEGIN_STEP: &str = "begin step";
 /// An internal command that replies with the source for a digest, or with nil.
 pub const FIND_SCRIPT: &str = "find script";
 /// The internal name of SCRIPT EXISTS.

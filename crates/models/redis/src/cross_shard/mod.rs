@@ -34,7 +34,7 @@ pub use crate::commands::reaches_further;
 pub use crate::keys::clocks::{ClockReading, LocalTime};
 pub use executor::{BatchExecutor, Signals};
 pub use fetched::{Fetched, Need};
-pub use transaction::{Transaction, answer_slot, question_about, selected_by};
+pub use transaction::{Transaction, answer_slot, only_write, question_about, selected_by};
 
 /// Whether commands that start in this database need the coordinator. A script may still find out later that
 /// it does.

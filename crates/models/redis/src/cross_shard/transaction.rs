@@ -2,6 +2,8 @@
 //!
 //! Codes such as C10 name rules in `docs/internals/rules.md`.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use quorate_proto::{
     Answer, CrossShard, Op, Outcome, PreparedAnswer, Publication, Reply, ReplyWriter, Run, RunIn, Session,
@@ -18,6 +20,7 @@ use crate::keys::Keys;
 use crate::layout::{
     DATABASES, DATABASES_SLOT, Databases, FETCHED, Generations, data_key, slot_of, unsharded, without_space,
 };
+use crate::scripts::gathered::{self, Replies};
 use crate::scripts::{self, Place, Runner, ScriptCall, Setting};
 use crate::sessions::fingerprint;
 use crate::text::integer;
@@ -25,12 +28,15 @@ use crate::txn::Txn;
 
 pub(super) const TOO_MUCH: &str = "ERR what the transaction over slots writes, publishes and replies has more than 64 MiB; it has changed nothing";
 
+/// The client never sees this error: its node then sends the steps one by one.
+const STEP_IS_SETTLED: &str = "ERR a step of the pipeline has an outcome already; it has changed nothing";
+
 /// A request to the coordinator, which can be run as often as necessary.
 #[derive(Debug)]
 pub struct Transaction {
     work: Work,
     /// The transaction's writes in the client's exactly-once session, each with the slot that stores its answer (C10).
-    /// Empty for a read.
+    /// Empty for a read. Those of a gathered pipeline's steps under ONCE follow the pipeline's own.
     writes: Vec<(u16, SessionWrite)>,
     pub(super) omits_strings: bool,
 }
@@ -79,6 +85,7 @@ impl Transaction {
                     (slot, SessionWrite { session, fingerprint })
                 })
         });
+        let writes = writes.chain(steps_under_once(&work).map(|(_, write)| write));
         let is_blind = |args: &Vec<Bytes>| {
             let spec = args.first().and_then(|name| commands::find(name));
             spec.is_some_and(|spec| spec.ignores_strings)
@@ -99,12 +106,11 @@ impl Transaction {
         &self.work
     }
 
-    /// The client id and sequence number of its session.
+    /// The client id and sequence number of each of its sessions.
     #[must_use]
-    pub fn identity(&self) -> Option<(u128, u64)> {
-        self.writes
-            .first()
-            .map(|(_, write)| (write.session.client, write.session.seq))
+    pub fn identities(&self) -> BTreeSet<(u128, u64)> {
+        let sessions = self.writes.iter().map(|(_, write)| write.session);
+        sessions.map(|session| (session.client, session.seq)).collect()
     }
 
     /// Whether the transaction runs a script, so that SCRIPT KILL applies to it.
@@ -212,6 +218,11 @@ impl Transaction {
                         return Ok(Err(crate::layout::databases::REFUSAL));
                     }
                 }
+                for nth in 1..self.writes.len() {
+                    if self.settled(view, nth)?.is_some() {
+                        return Ok(Err(STEP_IS_SETTLED));
+                    }
+                }
                 let verdicts = watch_verdicts(earlier, view, setting, *watched_in, run)?;
                 let mut place = Place::cross_shard(*database, &view.clock);
                 match scripts::run_on(txn, setting, &mut place, (*watched_in, &verdicts), run, runner)? {
@@ -222,9 +233,27 @@ impl Transaction {
         };
         Ok(Ok(Effects {
             publications,
-            answers: Vec::from_iter(self.record(0, &answer)),
+            answers: Vec::from_iter(
+                self.record(0, &answer)
+                    .into_iter()
+                    .chain(self.record_steps(&answer)),
+            ),
             outcome: Outcome::Done(answer),
         }))
+    }
+
+    /// The answers of a gathered pipeline's steps that have run under ONCE.
+    fn record_steps(&self, answer: &Answer) -> Vec<PreparedAnswer> {
+        let ran = match answer {
+            Answer::Reply(reply) if self.writes.len() > 1 => Replies::of(reply),
+            _ => None,
+        };
+        let replies = Vec::from_iter(ran.into_iter().flat_map(|ran| ran.replies));
+        let recorded = steps_under_once(&self.work).filter_map(|(at, (slot, write))| {
+            let answer = Answer::Reply(replies.get(at)?.clone());
+            Some(PreparedAnswer { slot, write, answer })
+        });
+        recorded.collect()
     }
 
     /// The effects of failing with `error` and changing nothing. A transaction that has run before gets its
@@ -294,6 +323,17 @@ impl Transaction {
             answers,
         })
     }
+}
+
+/// The positions and identities of a gathered pipeline's steps under ONCE.
+fn steps_under_once(work: &Work) -> impl Iterator<Item = (usize, (u16, SessionWrite))> {
+    let run = if let Work::Run { run, .. } = work {
+        Some(run)
+    } else {
+        None
+    };
+    let steps = run.into_iter().flat_map(gathered::steps).enumerate();
+    steps.filter_map(|(at, (step, _))| Some((at, step.once?)))
 }
 
 /// An array of the shards' replies, or the first refusal.
@@ -388,13 +428,18 @@ pub fn answer_slot(work: &Work) -> u16 {
     }
 }
 
+/// The slot that stores a transaction's answer, and its fingerprint. `None` unless it is a single write.
+#[must_use]
+pub fn only_write(work: &Work) -> Option<(u16, u64)> {
+    let [only] = identities(work)[..] else { return None };
+    Some(only)
+}
+
 /// The request that asks whether this transaction has run, and keeps it from ever running if not. `None`
 /// unless it is a single write.
 #[must_use]
 pub fn question_about(request: &CrossShard) -> Option<Op> {
-    let [(slot, fingerprint)] = identities(&request.work)[..] else {
-        return None;
-    };
+    let (slot, fingerprint) = only_write(&request.work)?;
     Some(Op::CrossShard(Box::new(CrossShard {
         stream: request.stream,
         work: Work::Settle { slot, fingerprint },

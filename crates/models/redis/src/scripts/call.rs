@@ -1,12 +1,10 @@
 //! How a script travels to its shard's leader: as one of the commands of a [`Run`].
-//!
-//! Codes such as Q3 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_proto::{Op, Run};
 
-use crate::commands::RUN_SCRIPT;
 use crate::commands::functions::{ADD_LIBRARIES, RUN_FUNCTION, is_on_libraries};
+use crate::commands::{BEGIN_STEP, RUN_SCRIPT};
 use crate::text::integer;
 
 /// The SHA-1 of the empty script.
@@ -105,33 +103,17 @@ pub(crate) fn strip(command: &mut [Bytes]) {
     }
 }
 
-/// The database and the commands of a write that has a script among them.
+/// The database and the commands of a write that only the leader runs: it has a script, or is a gathered pipeline.
 #[must_use]
 #[inline]
 pub fn scripted(op: &Op) -> Option<(u8, &Run)> {
     let is_script = |command: &Vec<Bytes>| {
-        command
-            .first()
-            .is_some_and(|name| name == RUN_SCRIPT || name == RUN_FUNCTION || name == ADD_LIBRARIES)
+        command.first().is_some_and(|name| {
+            [RUN_SCRIPT, RUN_FUNCTION, ADD_LIBRARIES, BEGIN_STEP]
+                .iter()
+                .any(|inner| name == inner)
+        })
     };
     op.commands()
         .filter(|(_, run)| run.commands.iter().any(is_script))
-}
-
-/// The bits of a seed that identify its chain.
-const CHAIN: u64 = u64::MAX << u16::BITS;
-
-/// Adds scripts to a *chain*: the scripts that one connection has in flight for one slot. If one of them
-/// needs another slot, the leader sends the later ones back too, which keeps their order (Q3). Two chains
-/// with the same number only cost a trip to the coordinator.
-///
-/// Each write of a chain needs a different `link`, or they would draw the same random numbers.
-pub fn join_chain(run: &mut Run, chain: u64, link: u16) {
-    run.seed = chain ^ u64::from(link);
-}
-
-/// The chain of a write with scripts in database 0.
-#[must_use]
-pub fn chain_of(op: &Op) -> Option<u64> {
-    scripted(op).and_then(|(database, run)| (database == 0).then_some(run.seed & CHAIN))
 }

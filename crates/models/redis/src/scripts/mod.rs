@@ -5,6 +5,7 @@
 
 mod call;
 pub(crate) mod effects;
+pub mod gathered;
 mod misses;
 
 use std::cell::RefCell;
@@ -25,7 +26,7 @@ use crate::layout::{Databases, EntryTime, Generations, Spaces, malformed, withou
 use crate::txn::Txn;
 
 pub(crate) use call::strip;
-pub use call::{ScriptCall, ScriptMode, chain_of, join_chain, scripted};
+pub use call::{ScriptCall, ScriptMode, scripted};
 pub use effects::{ENTRY_BYTES_MAX, apply};
 
 const TOO_MUCH: &[u8] =
@@ -273,6 +274,9 @@ pub(crate) fn run_on(
     run: &Run,
     runner: &mut dyn Runner,
 ) -> Result<Option<(Reply, Vec<Publication>)>, EngineError> {
+    if gathered::steps(run).next().is_some() {
+        return run_steps(txn, setting, place, run, runner);
+    }
     let (mut publications, mut reply) = (Vec::new(), ReplyWriter::default());
     let has_texts = place.database > 0 && !Databases::load(txn, setting.spaces.sessions)?.is_dedicated();
     let is_unchanged = |shard: &mut Shard<'_, '_>| {
@@ -294,7 +298,7 @@ pub(crate) fn run_on(
     } else if run.is_transaction {
         reply.array(run.commands.len());
     }
-    // The seeds of a chain differ only in their low bits, which mixing in a command's index could cancel.
+    // Older nodes send scripts whose seeds differ only in their low bits, which mixing in a command's index could cancel.
     let has_script = run
         .commands
         .iter()
@@ -337,6 +341,59 @@ pub(crate) fn run_on(
     Ok(size_limit
         .fits(txn, sent, place.upkeep_left)
         .then(|| (reply.finish(), publications)))
+}
+
+/// Runs the first step of a [`gathered`] pipeline, and further ones as long as they are small, stay in `place` and there is time. Returns like
+/// [`run_on`].
+fn run_steps(
+    txn: &mut Txn<'_>,
+    setting: Setting<'_>,
+    place: &mut Place<'_>,
+    pipeline: &Run,
+    runner: &mut dyn Runner,
+) -> Result<Option<(Reply, Vec<Publication>)>, EngineError> {
+    let (mut replies, mut publications, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for (at, (marker, words)) in gathered::steps(pipeline).enumerate() {
+        let alone = Run {
+            keys: Vec::new(),
+            commands: words.to_vec(),
+            is_transaction: marker.is_transaction,
+            watched: Vec::new(),
+            seed: mix(pipeline.seed, at as u64),
+        };
+        let (mut scratch, before) = (Txn::new(txn), *place);
+        let ran = run_on(
+            &mut scratch,
+            setting,
+            place,
+            (before.database, &[]),
+            &alone,
+            runner,
+        )?;
+        let size = |(reply, sent): &(Reply, Vec<Publication>)| {
+            scratch.bytes() + published_bytes(sent) + reply.as_bytes().len()
+        };
+        let fits =
+            |ran: &(Reply, _)| at == 0 || size(ran) <= gathered::BYTES_MAX && !commands::is_too_long(&ran.0);
+        let Some(ran) = ran.filter(fits) else {
+            if at == 0 {
+                return Ok(None);
+            }
+            *place = before;
+            break;
+        };
+        bytes += size(&ran);
+        for (row, value) in scratch.into_batch().changes {
+            txn.change(row, value);
+        }
+        replies.push(ran.0);
+        publications.extend(ran.1);
+        if bytes > gathered::BYTES_MAX || !runner.has_time() {
+            break;
+        }
+    }
+    let answer = gathered::answer(txn, setting.spaces.sessions, pipeline, &replies)?;
+    Ok(Some((answer, publications)))
 }
 
 /// The effects of commands that have done nothing, and reply with an error.

@@ -25,6 +25,7 @@ macro_rules! scenes {
 mod clients;
 mod clocks;
 mod decisions;
+mod gathered;
 mod holds;
 mod links;
 mod messages;
@@ -46,6 +47,7 @@ pub(crate) fn all() -> Vec<fn(u64) -> Played> {
         panics::SCENES,
         clocks::SCENES,
         trips::SCENES,
+        gathered::SCENES,
     ]
     .concat()
 }

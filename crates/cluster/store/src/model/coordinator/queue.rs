@@ -139,7 +139,7 @@ impl Queue {
     /// Moves the transactions that can run now to a batch.
     pub(super) fn admit(&mut self, env: &Environment<'_>, members: &mut Vec<Member>, out: &mut Outbox) {
         let mut identities =
-            BTreeSet::from_iter(members.iter().filter_map(|member| member.transaction.identity()));
+            BTreeSet::from_iter(members.iter().flat_map(|member| member.transaction.identities()));
         let (mut aside, mut blocked, mut needs) = (Vec::new(), BTreeSet::new(), 0);
         while members.len() < MEMBERS_MAX
             && needs < NEEDS_MAX
@@ -150,7 +150,7 @@ impl Queue {
                 && (!next.is_alone || members.is_empty())
                 && self.has_its_shards(env, &mut next)
                 // C10: a retry of a write in this batch waits for a later batch, which finds the recorded answer.
-                && next.transaction.identity().is_none_or(|identity| identities.insert(identity));
+                && next.transaction.identities().into_iter().all(|identity| identities.insert(identity));
             if may_run && env.timeouts.expires_soon(next.since_us, next.deadline_us) {
                 // Admission control: if it timed out in the batch, all transactions of the batch would have to run again.
                 next.time_out(out);

@@ -11,7 +11,7 @@
 //! | `sequencer` | concurrency control at the leader: which requests wait, and for what |
 //! | `queue` | the requests that wait for scripts (rules X) |
 //! | `written_keys` | which keys have a write under way, for reads that must follow it (R8) |
-//! | `rounds`, `round`, `chains` | running scripts |
+//! | `rounds`, `round` | running scripts |
 //! | `waits`, `waking`, `dry_run`, `reservations` | blocked clients, at the leader (rules W) |
 //! | `blocked` | a blocked client, at its own node |
 //! | `watching` | WATCH (rules V) |
@@ -26,7 +26,6 @@
 mod apply;
 pub(super) mod audience;
 pub(super) mod blocked;
-mod chains;
 mod conversion;
 mod counting;
 mod dry_run;

@@ -7,7 +7,7 @@
 //! To share that cost, all waiting scripts and the writes between them run together, as a *round* (see `round`). If the
 //! term or the log has changed when a round ends, its results are discarded and the scripts run again.
 //!
-//! Codes such as Q3 name rules in `docs/internals/rules.md`.
+//! Codes such as X1 name rules in `docs/internals/rules.md`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -63,23 +63,14 @@ impl Sequencer {
     /// `may_split` is set.
     pub(crate) fn release(&mut self, shard: &ShardState<'_>, may_split: bool) -> Option<Released> {
         self.follow_finish(shard);
-        loop {
-            if let Some(read) = self.queue.next_read() {
-                return Some(Released::Read(read));
-            }
-            let first = self
-                .queue
-                .writes
-                .front()
-                .filter(|_| self.queue.running.is_none())?;
-            if !self.broken_chains.has(&first.op) {
-                break;
-            }
-            // Q3: this script follows one that needs the coordinator, and must not overtake it.
-            let left = self.queue.writes.pop_front()?;
-            self.output.answers.push((left.write.waiter, Outcome::LeavesSlot));
+        if let Some(read) = self.queue.next_read() {
+            return Some(Released::Read(read));
         }
-        let first = self.queue.writes.front()?;
+        let first = self
+            .queue
+            .writes
+            .front()
+            .filter(|_| self.queue.running.is_none())?;
         if matches!(first.op, Op::Split(_)) && !may_split {
             return None;
         }
@@ -108,7 +99,6 @@ impl Sequencer {
         let (shard, times, pubsub) = (&context.shard, context.times, &context.services.pubsub);
         let fits = |queued: &&QueuedWrite| fits_round(&queued.op) && belongs_to(shard, &queued.op);
         let fitting = self.queue.writes.iter().take(WRITES_MAX).take_while(fits);
-        let fitting = fitting.take_while(|queued| !self.broken_chains.has(&queued.op));
         // What follows the last script need not be applied in advance.
         let scripts = fitting
             .enumerate()
@@ -181,7 +171,6 @@ impl Sequencer {
             && rounded.next_leaves
             && let Some(left) = writes.next()
         {
-            self.broken_chains.add(&left.op);
             self.output.answers.push((left.write.waiter, Outcome::LeavesSlot));
         }
         writes

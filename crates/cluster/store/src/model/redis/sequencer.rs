@@ -25,7 +25,6 @@ use quorate_proto::{Answer, Op, Outcome, Query};
 use quorate_raft::{Index, Term};
 use quorate_storage::engine::EngineError;
 
-use super::chains::BrokenChains;
 use super::participant::locks::SlotLocks;
 use super::participant::optimistic_reads::OptimisticReads;
 use super::queue::Queue;
@@ -40,7 +39,6 @@ use crate::time::Times;
 pub(crate) struct Sequencer {
     pub(crate) locks: SlotLocks,
     pub(super) queue: Queue,
-    pub(super) broken_chains: BrokenChains,
     pub(super) waits: Waits,
     pub(super) optimistic_reads: OptimisticReads,
     pub(super) watches: Watches,

@@ -337,7 +337,7 @@ impl ClientSession {
     }
 
     /// Builds the request for commands, rewritten as the cluster's version and the connection's numbering require.
-    fn run_of(
+    pub(crate) fn run_of(
         &self,
         ctx: &ClientContext<'_>,
         all: Vec<Prepared>,

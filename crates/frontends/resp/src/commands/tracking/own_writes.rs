@@ -38,11 +38,19 @@ impl ClientSession {
             ForwardBody::Write(Op::Run(run)) if self.pipeline.is_known_to_leave(request) => changed_by(run),
             _ => None,
         };
-        let keys: Option<&[Bytes]> = match &changed {
-            None => return,
-            Some(Invalidation::Keys(keys)) if keys.len() <= KEYS_MAX => Some(keys),
-            Some(_) => None,
-        };
+        match changed {
+            None => {}
+            Some(Invalidation::Keys(keys)) => self.invalidate_own_keys(Some(&keys), ctx),
+            Some(_) => self.invalidate_own_keys(None, ctx),
+        }
+    }
+
+    /// Queues the invalidation for keys that the connection may have written through the coordinator; `None` for all.
+    pub(crate) fn invalidate_own_keys(&mut self, keys: Option<&[Bytes]>, ctx: &ClientContext<'_>) {
+        if !self.tracks() || self.skips_own_writes() || keys.is_some_and(<[Bytes]>::is_empty) {
+            return;
+        }
+        let keys = keys.filter(|keys| keys.len() <= KEYS_MAX);
         if let Some(invalidation) = self.choose_invalidation(keys, &ctx.node.access) {
             self.hold_invalidation(invalidation);
         }

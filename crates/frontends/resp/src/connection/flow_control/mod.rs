@@ -178,7 +178,7 @@ impl ClientSession {
     /// commands and disconnect without reading the replies.
     #[must_use]
     pub fn has_unsent(&self) -> bool {
-        self.pipeline.has_unsent()
+        self.pipeline.unsent() > 0
             || self.order.has_waiting()
             || self.order.is_sending()
             || self.remainder.is_some() && !self.ended()
@@ -194,7 +194,13 @@ impl ClientSession {
     #[must_use]
     #[inline]
     pub fn paused(&self) -> bool {
-        self.flow.stop == Some(Stop::Paused) || self.has_slice()
+        self.has_yielded() || self.has_slice()
+    }
+
+    /// Whether the last call has stopped parsing only to let other clients have their turn.
+    #[inline]
+    pub(crate) fn has_yielded(&self) -> bool {
+        self.flow.stop == Some(Stop::Paused)
     }
 
     /// The limits at the last call of [`ClientSession::process`].
@@ -228,7 +234,7 @@ impl ClientSession {
     /// Whether any limit, or a command that runs alone, keeps the next command from starting.
     fn full(&self) -> bool {
         self.replies.len() >= self.flow.limits.pipeline_depth_max
-            || self.replies.len() * self.flow.reply_bytes >= REPLY_BYTES_EXPECTED_MAX
+            || self.expected_bytes() >= REPLY_BYTES_EXPECTED_MAX
             || self.replies.bytes() >= UNDER_WAY_BYTES_MAX
             || self.output.len() > self.flow.limits.output_bytes_max
             || self.order.is_sending()
@@ -236,6 +242,24 @@ impl ClientSession {
             || self.order.is_held
             || self.input.is_restricted() && self.output.len() > crate::wire::UNAUTHENTICATED_BYTES_MAX
             || self.order.is_one_at_a_time() && !self.replies.is_empty()
+    }
+
+    /// The expected size of the replies in flight. The initial guess does not apply to the requests that the pipeline
+    /// holds, or a new connection would gather only a few at a time. They count like writes that reply with stored data.
+    #[inline]
+    fn expected_bytes(&self) -> usize {
+        let FlowControl {
+            reply_bytes,
+            is_reply_size_known,
+            ..
+        } = self.flow;
+        let held = if is_reply_size_known {
+            0
+        } else {
+            self.pipeline.unsent()
+        };
+        self.replies.requests().saturating_sub(held) * reply_bytes
+            + held * reply_bytes.min(WRITE_REPLY_BYTES_MIN)
     }
 
     /// Raises the expected size of a reply if this command is a write that may reply with stored data.

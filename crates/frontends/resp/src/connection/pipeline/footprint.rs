@@ -2,10 +2,10 @@
 //!
 //! Codes such as Q3 name rules in `docs/internals/rules.md`.
 
-use quorate_model_redis::commands;
 use quorate_model_redis::commands::announcer_number;
 use quorate_model_redis::cross_shard::answer_slot;
 use quorate_model_redis::scripts::ScriptCall;
+use quorate_model_redis::{DATABASES_SLOT, commands};
 use quorate_proto::{COORDINATOR_SLOT, ForwardBody, Op, Query, Run, Work};
 use quorate_store::{ClientRequest, Target};
 
@@ -35,8 +35,6 @@ pub(crate) struct Footprint {
     pub(super) writes: bool,
     /// The request has a script that may turn out to need other slots.
     pub(super) may_leave_slot: bool,
-    /// Its scripts provably use only their declared keys. This is analyzed only with the order `Slot`.
-    pub(super) uses_declared_keys: bool,
     role: Role,
 }
 
@@ -50,6 +48,8 @@ enum Role {
     /// A command that announces work to other clients, or its wait if it blocks. The number is its
     /// [`announcer_number`].
     Announces(u8),
+    /// PUBLISH or SPUBLISH. With every order it follows the commands before it, so that a subscriber finds what they wrote.
+    Publishes,
     /// A script or a transaction, which may do anything.
     Program,
 }
@@ -61,7 +61,6 @@ impl Footprint {
         home: NO_SLOT,
         writes: true,
         may_leave_slot: false,
-        uses_declared_keys: false,
         role: Role::Plain,
     };
 
@@ -80,6 +79,7 @@ impl Footprint {
             ForwardBody::Read(Query::OptimisticRead(_)) => (Role::OptimisticRead, false),
             // The write of a blocking command follows its wait without passing the pipeline, so the wait stands for it.
             ForwardBody::Read(Query::Wait(wait)) => (role_of_wait(&wait.run), false),
+            ForwardBody::Read(Query::Run(run)) if has_script(run) => (Role::Program, allows_cross_shard),
             ForwardBody::Write(Op::Run(run)) => (role_of(run), allows_cross_shard && has_script(run)),
             ForwardBody::Write(Op::RunIn(run_in)) => (role_of(&run_in.run), false),
             ForwardBody::Write(Op::CrossShard(cross_shard)) => match &cross_shard.work {
@@ -101,7 +101,6 @@ impl Footprint {
             },
             writes: matches!(request.body, ForwardBody::Write(_)),
             may_leave_slot,
-            uses_declared_keys: false,
             home,
             role,
         }
@@ -113,10 +112,20 @@ impl Footprint {
         self.slot == COORDINATOR_SLOT || self.may_leave_slot
     }
 
+    /// Whether it is a barrier, or a transaction outside the databases 1 to 15, whose requests all share a slot.
+    pub(super) fn is_often_awaited(self) -> bool {
+        self.is_barrier() || self.role == Role::Program && self.slot != DATABASES_SLOT
+    }
+
     /// Whether the request waits only for barriers, unless the order is `Full`.
     #[inline]
     pub(super) fn is_plain(self) -> bool {
         matches!(self.role, Role::Plain | Role::OptimisticRead | Role::Pop) && self.slot != COORDINATOR_SLOT
+    }
+
+    /// Whether the request only reads, and runs no script or transaction.
+    pub(super) fn is_plain_read(self) -> bool {
+        !self.writes && self.role != Role::Program
     }
 
     /// Whether two footprints differ at most in their slots.
@@ -137,9 +146,9 @@ impl Footprint {
 
     /// Whether this request must be held while `earlier` is in flight.
     pub(super) fn follows(self, earlier: Self, order: PipelineOrder) -> bool {
-        if self.shares_slot(earlier) {
-            // A shard returns only scripts, so any other request would overtake a returned script (Q3).
-            return earlier.may_leave_slot && !self.may_leave_slot;
+        // Any request would overtake a script that its shard returns (Q3).
+        if earlier.may_leave_slot || self.shares_slot(earlier) {
+            return earlier.may_leave_slot;
         }
         if [self.slot, earlier.slot] == [COORDINATOR_SLOT; 2] {
             // The coordinator keeps their order, but would still run this request if the earlier one fails because a
@@ -149,12 +158,10 @@ impl Footprint {
         // A request to the coordinator and a request to a shard are never in flight together (Q2).
         let is_cross_shard = [self.slot, earlier.slot].contains(&COORDINATOR_SLOT);
         is_cross_shard
+            || self.role == Role::Publishes && earlier.role != Role::Publishes
             || match order {
-                // Only scripts that may use undeclared keys are waited for (Q5).
-                PipelineOrder::Slot => earlier.may_leave_slot && !earlier.uses_declared_keys,
-                PipelineOrder::Work => {
-                    self.may_leave_slot || earlier.may_leave_slot || self.builds_on(earlier, order)
-                }
+                PipelineOrder::Slot => self.may_leave_slot,
+                PipelineOrder::Work => self.may_leave_slot || self.builds_on(earlier, order),
                 PipelineOrder::Full => {
                     (self.role, earlier.role) != (Role::OptimisticRead, Role::OptimisticRead)
                 }
@@ -167,10 +174,25 @@ impl Footprint {
             (PipelineOrder::Full, Role::Pop | Role::Announces(_)) => true,
             (PipelineOrder::Full, _) => self.writes,
             (PipelineOrder::Slot, _) | (_, Role::Plain | Role::OptimisticRead | Role::Pop) => false,
-            (_, Role::Announces(_)) => self.role != earlier.role,
+            (_, Role::Announces(_) | Role::Publishes) => self.role != earlier.role,
             (_, Role::Program) => true,
         };
         announces && earlier.writes && !self.shares_slot(earlier)
+    }
+}
+
+/// The database and the commands of a request that carries them, unless its commands may change the database.
+pub(super) fn run_of(body: &ForwardBody) -> Option<(u8, &Run)> {
+    match body {
+        ForwardBody::Write(Op::CrossShard(cross_shard))
+        | ForwardBody::Read(Query::CrossShard(cross_shard)) => match &cross_shard.work {
+            Work::Run { database: 0, run, .. } => Some((0, run)),
+            _ => None,
+        },
+        ForwardBody::Write(op) => op.commands(),
+        ForwardBody::Read(Query::Run(run)) => Some((0, run)),
+        ForwardBody::Read(Query::RunIn(run_in)) => Some((run_in.database, &run_in.run)),
+        ForwardBody::Read(_) | ForwardBody::Manage(_) => None,
     }
 }
 
@@ -199,6 +221,11 @@ fn role_of(run: &Run) -> Role {
         return Role::Program;
     }
     let name = run.commands.first().and_then(|command| command.first());
-    name.and_then(|name| announcer_number(name))
-        .map_or(Role::Plain, Role::Announces)
+    let publishes =
+        |name: &[u8]| name.eq_ignore_ascii_case(b"publish") || name.eq_ignore_ascii_case(b"spublish");
+    match name.and_then(|name| Some((name, announcer_number(name)?))) {
+        None => Role::Plain,
+        Some((name, _)) if publishes(name) => Role::Publishes,
+        Some((_, number)) => Role::Announces(number),
+    }
 }

@@ -2,86 +2,102 @@
 //!
 //! Requests to different shards run concurrently, so a pipelined LPUSH could become visible before the HSET that it
 //! announces. To prevent that, each request leaves a [`Footprint`] in its entry of the reply queue until it has its
-//! outcome, and a request that must follow an earlier one is held here. Held requests are released in order, and plain
-//! ones for other slots may pass them. So a pipeline of pairs of HSET and LPUSH takes two commits in all, not two for
-//! each pair.
+//! outcome, and a request that must follow an earlier one is held here. Plain requests for other slots may pass it, so
+//! a pipeline of pairs of HSET and LPUSH takes two commits in all. Held requests that would also wait for each other are
+//! gathered, and travel as one.
 //!
-//! A script may turn out to need keys outside its slot. Its shard then returns it without running it, along with the
-//! scripts that were sent after it (its chain). They are held again, and sent to the coordinator of cross-shard
-//! transactions. So commands for other slots wait for a script, unless its text proves that it stays in its slot.
+//! A script may turn out to need keys outside its slot. Its shard then returns it without running it, and it is sent to
+//! the coordinator of cross-shard transactions. So nothing is sent while such a script is in flight (Q3).
+//!
+//! | file | what it has |
+//! | --- | --- |
+//! | `footprint` | which request must follow which |
+//! | `gather` | several requests as one |
+//! | `failures` | the requests that are refused after a failed write |
+//! | `known_scripts`, `declared_keys` | which scripts leave their slot, and which cannot |
 //!
 //! Codes such as Q3 name rules in `docs/internals/rules.md`.
 
 mod declared_keys;
+mod failures;
 mod footprint;
+mod gather;
+mod known_scripts;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use quorate_model_redis::scripts::{self, ScriptCall};
-use quorate_proto::{COORDINATOR_SLOT, CrossShard, ForwardBody, Op};
-use quorate_random::mix;
+use quorate_proto::{COORDINATOR_SLOT, CrossShard, ForwardBody, Op, Query, Run};
 use quorate_store::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode, Target};
 
 use super::reply_queue::ReplyQueue;
-use declared_keys::uses_only_declared_keys;
+use failures::Failures;
+use gather::Plan;
+use known_scripts::KnownScripts;
 
 pub(crate) use footprint::Footprint;
 pub use footprint::PipelineOrder;
 
-/// The capacity of `Pipeline::leaving`.
-const LEAVING_MAX: usize = 64;
+/// What the connection's settings and the cluster's version allow.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Rules {
+    pub(crate) order: PipelineOrder,
+    /// Whether requests may go to the coordinator, and so whether scripts may leave their slot.
+    pub(crate) allows_cross_shard: bool,
+    pub(crate) may_gather: bool,
+    /// Whether the client caches values, and must hear of its own cross-shard writes.
+    pub(crate) is_tracking: bool,
+}
 
-/// The capacity of `Pipeline::examined`.
-const EXAMINED_MAX: usize = 64;
-
-/// Invariants: `held` is sorted by entry id, and `held_slots` counts the held requests of each slot.
+/// Invariants: `held` is sorted by entry id, and follows `in_flight`. `held_slots` and `waits` count its requests.
 #[derive(Debug, Default)]
 pub(crate) struct Pipeline {
-    order: PipelineOrder,
-    /// Whether scripts may leave their slot and run at the coordinator.
-    allows_cross_shard: bool,
+    rules: Rules,
     /// How many unfinished requests are [barriers](Footprint::is_barrier).
     barriers: usize,
     held: VecDeque<Held>,
     held_slots: BTreeMap<u16, usize>,
+    /// How many held requests wait for another held one.
+    waits: usize,
     /// The entry that the first held request waits for, if known.
     awaited: Option<u32>,
-    failed: Option<Failed>,
-    refused: VecDeque<(RequestId, Refusal)>,
-    /// Copies of the script requests in flight that their shard may return, by entry id.
-    scripts: BTreeMap<u32, ClientRequest>,
-    /// The random value from which the ids of their chains are derived.
-    chain: u64,
-    /// Scripts that have left their slot before. Later calls go straight to the coordinator.
-    leaving: BTreeSet<ScriptName>,
-    /// By digest, whether a script provably uses only its declared keys.
-    examined: BTreeMap<Bytes, bool>,
+    /// Set while a gathered pipeline is in flight, or waits for the requests that have passed its steps.
+    is_gathering: bool,
+    /// The requests in flight that may have to be sent again: a script that may leave its slot, or the steps of a gathered
+    /// pipeline. Nothing else is sent meanwhile.
+    in_flight: Vec<Held>,
+    failures: Failures,
+    scripts: KnownScripts,
+    /// Final outcomes that the store has not reported by themselves: refusals, and those of steps.
+    ended: VecDeque<(RequestId, ClientOutcome)>,
 }
-
-/// The digest of a script, or that of a library with the name of a function.
-type ScriptName = (Bytes, Option<Bytes>);
 
 #[derive(Debug)]
 struct Held {
     request: ClientRequest,
     footprint: Footprint,
-    /// The slot whose shard has returned this script, if any.
-    left: Option<u16>,
+    /// Whether it follows a request that was held before it.
+    waits: bool,
+    may_gather: bool,
+    /// The command of a compact operation, by which it can be a step.
+    words: Option<Box<Run>>,
 }
 
-/// Writes that have failed. Commands that the client sent before it could have seen the error must not run if they
-/// depend on them.
-#[derive(Clone, Copy, Debug)]
-struct Failed {
-    footprint: Footprint,
-    entry_id: u32,
-    /// The first entry id that is not affected: the next one at the time when more input arrived.
-    until: Option<u32>,
+/// What the outcome of a request means.
+pub(crate) enum Completed {
+    /// It is the outcome of its command.
+    Final,
+    /// A script has left its slot, and will be sent to the coordinator.
+    Rerouted,
+    /// It was a gathered pipeline, whose outcomes [`Pipeline::next_ended`] has. With the keys that the client must drop
+    /// from its cache, or `None` for all.
+    Gathered(Option<Vec<Bytes>>),
 }
 
-fn entry_id_of(request: &ClientRequest) -> u32 {
-    request.id.0 as u32
+impl Held {
+    fn entry_id(&self) -> u32 {
+        self.request.id.0 as u32
+    }
 }
 
 /// Compares entry ids, which wrap around.
@@ -91,34 +107,36 @@ fn is_before(one: u32, other: u32) -> bool {
 
 impl Pipeline {
     #[inline]
-    pub(crate) fn follow(&mut self, order: PipelineOrder, allows_cross_shard: bool) {
-        (self.order, self.allows_cross_shard) = (order, allows_cross_shard);
+    pub(crate) fn follow(&mut self, rules: Rules) {
+        self.rules = rules;
     }
 
-    /// Called when more input arrives. The client may have seen all errors so far, so they do not affect that input.
+    /// Called when more input arrives.
     #[inline]
     pub(crate) fn input_arrived(&mut self, replies: &ReplyQueue) {
-        if let Some(failed) = &mut self.failed
-            && !is_before(replies.first(), *failed.until.get_or_insert(replies.next()))
-        {
-            self.failed = None;
-        }
+        self.failures.input_arrived(replies);
     }
 
-    /// Examines the new requests, from index `first` on, and takes out and holds those that must wait.
+    /// Examines the new requests, from index `first` on, and takes out and holds those that must wait. If
+    /// `has_more_input`, the caller must call [`Pipeline::release`] when it has run that input.
     #[inline(always)]
     pub(crate) fn admit(
         &mut self,
         replies: &mut ReplyQueue,
         requests: &mut Vec<ClientRequest>,
         first: usize,
+        has_more_input: bool,
     ) {
         for at in first..requests.len() {
-            let footprint = Footprint::of(&requests[at], self.allows_cross_shard);
-            if !self.is_free(footprint) {
-                return self.admit_in_order(replies, requests, at);
+            let footprint = Footprint::of(&requests[at], self.rules.allows_cross_shard);
+            let entry_id = requests[at].id.0 as u32;
+            if !self.is_free(footprint) || self.awaited_read(replies, entry_id, footprint).is_some() {
+                for request in requests.split_off(at) {
+                    self.admit_in_order(replies, request, has_more_input, requests);
+                }
+                return;
             }
-            replies.swap_footprint(entry_id_of(&requests[at]), Some(footprint));
+            replies.swap_footprint(entry_id, Some(footprint));
         }
     }
 
@@ -127,74 +145,130 @@ impl Pipeline {
     pub(crate) fn is_free(&self, footprint: Footprint) -> bool {
         footprint.is_plain()
             && self.barriers == 0
-            && self.order != PipelineOrder::Full
+            && !self.is_gathering
+            && self.rules.order != PipelineOrder::Full
             && (self.held.is_empty() || !self.held_slots.contains_key(&footprint.slot))
     }
 
-    fn admit_in_order(&mut self, replies: &mut ReplyQueue, requests: &mut Vec<ClientRequest>, first: usize) {
-        if first + 1 == requests.len()
-            && let Some(request) = requests.pop()
-        {
-            return self.admit_one(replies, request, requests);
-        }
-        for request in requests.split_off(first) {
-            self.admit_one(replies, request, requests);
-        }
+    /// The read that a write waits for in a run of requests for one slot, as in the databases 1 to 15. The store would
+    /// make it wait too, but here the requests after it can be gathered.
+    #[inline]
+    fn awaited_read(&self, replies: &ReplyQueue, entry_id: u32, footprint: Footprint) -> Option<u32> {
+        let earlier = |back: u32| {
+            let earlier = replies.footprint(entry_id.wrapping_sub(back));
+            earlier.filter(|earlier| earlier.slot == footprint.slot)
+        };
+        let waits = footprint.writes && !earlier(1)?.writes && earlier(2).is_some();
+        (waits && self.may_gather_slot(footprint.slot)).then_some(entry_id.wrapping_sub(1))
     }
 
-    fn admit_one(
+    /// Whether the reads and writes of a slot are gathered. Not if several slots have such requests: in the store, they
+    /// wait side by side.
+    fn may_gather_slot(&self, slot: u16) -> bool {
+        self.rules.may_gather && self.held_slots.keys().all(|held| *held == slot)
+    }
+
+    #[inline(never)]
+    fn admit_in_order(
         &mut self,
         replies: &mut ReplyQueue,
         mut request: ClientRequest,
+        has_more_input: bool,
         out: &mut Vec<ClientRequest>,
     ) {
-        let entry_id = entry_id_of(&request);
+        let entry_id = request.id.0 as u32;
         if !replies.has(entry_id) {
             return out.push(request);
         }
-        let mut footprint = Footprint::of(&request, self.allows_cross_shard);
-        if footprint.may_leave_slot && self.is_known_to_leave(&request) {
-            request = for_coordinator(request);
-            footprint = Footprint::of(&request, self.allows_cross_shard);
+        let mut footprint = Footprint::of(&request, self.rules.allows_cross_shard);
+        if footprint.may_leave_slot && self.scripts.leaves(&request) {
+            send_to_coordinator(&mut request);
+            footprint = Footprint::of(&request, true);
         }
-        // With the other orders, everything waits for a script anyway.
-        footprint.uses_declared_keys = footprint.may_leave_slot
-            && self.order == PipelineOrder::Slot
-            && calls_of(&request).all(|call| self.uses_declared_keys(&call));
-        let goes = self.is_free(footprint)
-            || self.held.is_empty() && self.blocker(replies, entry_id, footprint).is_none();
-        self.begin(replies, entry_id, footprint);
-        if goes {
-            self.send(replies, request, footprint, out);
+        // With the other orders, everything waits for a script anyway (Q5).
+        if footprint.may_leave_slot && self.rules.order == PipelineOrder::Slot {
+            footprint.may_leave_slot = !self.scripts.stays(&request);
+        }
+        // A request that the next commands are likely to wait for is held until they are parsed, to be gathered with them.
+        let lingers = has_more_input
+            && self.rules.may_gather
+            && self.rules.allows_cross_shard
+            && footprint.is_often_awaited();
+        let goes = if self.is_free(footprint) {
+            self.awaited_read(replies, entry_id, footprint).is_none()
         } else {
-            self.hold(request, footprint, None);
+            let is_next = self.held.is_empty() && self.in_flight.is_empty();
+            is_next && !lingers && self.blocker(replies, entry_id, footprint).is_none()
+        };
+        self.barriers += usize::from(footprint.is_barrier());
+        replies.swap_footprint(entry_id, Some(footprint));
+        let mut held = Held {
+            request,
+            footprint,
+            waits: false,
+            may_gather: false,
+            words: None,
+        };
+        if goes {
+            return self.send(replies, held, out);
+        }
+        (held.waits, held.may_gather) = (
+            self.follows_held(footprint),
+            gather::may_gather(&held.request, replies),
+        );
+        self.count(&held, true);
+        self.held.push_back(held);
+    }
+
+    /// Whether a request would wait for a held one. Only the last, and the last write, are looked at: whatever else it
+    /// follows, these follow too.
+    fn follows_held(&self, footprint: Footprint) -> bool {
+        let earlier = || self.held.iter().rev().map(|held| held.footprint);
+        let follows = |earlier: Footprint| {
+            footprint.follows(earlier, self.rules.order)
+                || footprint.writes && !earlier.writes && self.may_gather_slot(footprint.slot)
+        };
+        earlier().next().is_some_and(follows)
+            || footprint.writes && earlier().find(|earlier| earlier.writes).is_some_and(follows)
+    }
+
+    /// Counts a request that enters or leaves `held`.
+    fn count(&mut self, held: &Held, enters: bool) {
+        let count = self.held_slots.entry(held.footprint.slot).or_default();
+        if enters {
+            (*count, self.waits) = (*count + 1, self.waits + usize::from(held.waits));
+        } else {
+            (*count, self.waits) = (*count - 1, self.waits - usize::from(held.waits));
+            if *count == 0 {
+                self.held_slots.remove(&held.footprint.slot);
+            }
+        }
+    }
+
+    fn take_first(&mut self) -> Option<Held> {
+        self.held.pop_front().inspect(|held| self.count(held, false))
+    }
+
+    /// Puts requests that were in flight and have not run before the held ones.
+    fn hold_again(&mut self, requests: Vec<Held>) {
+        for held in requests.into_iter().rev() {
+            self.count(&held, true);
+            self.held.push_front(held);
         }
     }
 
     pub(crate) fn is_known_to_leave(&self, request: &ClientRequest) -> bool {
-        scripts_of(request).any(|name| self.leaving.contains(&name))
-    }
-
-    fn uses_declared_keys(&mut self, call: &ScriptCall<'_>) -> bool {
-        // A function gets its keys as a parameter, which the proof does not follow.
-        let (Some(source), None) = (call.source, call.function) else {
-            return false;
-        };
-        if let Some(known) = self.examined.get(call.digest) {
-            return *known;
-        }
-        if self.examined.len() >= EXAMINED_MAX {
-            self.examined.clear();
-        }
-        let is_proved = uses_only_declared_keys(source);
-        self.examined
-            .insert(Bytes::copy_from_slice(call.digest), is_proved);
-        is_proved
+        self.scripts.leaves(request)
     }
 
     /// Whether a write has failed, and the client may not know that yet.
     pub(crate) fn has_failure(&self) -> bool {
-        self.failed.is_some()
+        self.failures.has_any()
+    }
+
+    /// Records a failed write, so that later requests that depend on it are refused.
+    pub(crate) fn note_failure(&mut self, entry_id: u32, footprint: Footprint, outcome: &ClientOutcome) {
+        self.failures.add(entry_id, footprint, outcome);
     }
 
     pub(crate) fn held_request(&self, id: RequestId) -> Option<&ClientRequest> {
@@ -204,271 +278,155 @@ impl Pipeline {
             .find(|request| request.id == id)
     }
 
-    fn begin(&mut self, replies: &mut ReplyQueue, entry_id: u32, footprint: Footprint) {
-        replies.swap_footprint(entry_id, Some(footprint));
-        self.barriers += usize::from(footprint.is_barrier());
-    }
-
-    #[inline]
-    fn end(&mut self, replies: &mut ReplyQueue, entry_id: u32) -> Option<Footprint> {
-        let footprint = replies.swap_footprint(entry_id, None)?;
-        self.barriers -= usize::from(footprint.is_barrier());
-        Some(footprint)
-    }
-
-    fn hold(&mut self, request: ClientRequest, footprint: Footprint, left: Option<u16>) {
-        let is_earlier = |held: &Held| is_before(entry_id_of(&held.request), entry_id_of(&request));
-        let at = self.held.partition_point(is_earlier);
-        self.awaited.take_if(|_| at == 0);
-        *self.held_slots.entry(footprint.slot).or_default() += 1;
-        let held = Held {
-            request,
-            footprint,
-            left,
-        };
-        self.held.insert(at, held);
-    }
-
-    fn take_held(&mut self, at: usize) -> Option<Held> {
-        let held = self.held.remove(at)?;
-        self.awaited = None;
-        let count = self.held_slots.get_mut(&held.footprint.slot)?;
-        *count -= 1;
-        if *count == 0 {
-            self.held_slots.remove(&held.footprint.slot);
-        }
-        Some(held)
-    }
-
     /// The nearest earlier entry whose request must end before this one is sent. No earlier request may be held.
     fn blocker(&self, replies: &ReplyQueue, entry_id: u32, footprint: Footprint) -> Option<u32> {
-        // A chain numbers its scripts by the low 16 bits of their entry ids, so it must end before those wrap around.
-        if footprint.may_leave_slot
-            && let Some((&last, _)) = self.scripts.last_key_value()
-            && last >> u16::BITS != entry_id >> u16::BITS
-        {
-            return Some(last);
-        }
-        // With the order `Slot`, requests for other slots may pass a script that uses only its declared keys, so their
-        // having been sent proves nothing about that script.
-        let trusts_other_slots = self.order != PipelineOrder::Slot || self.barriers == 0;
         let mut alike_at = None;
         for (at, earlier) in replies.footprints_before(entry_id) {
-            if footprint.follows(earlier, self.order) {
+            if footprint.follows(earlier, self.rules.order) {
                 return Some(at);
             }
             // An earlier request of the same kind has already waited for the same requests, except those of its own
             // slot. Stopping here keeps long pipelines linear.
             if footprint.is_like(earlier)
-                && (earlier.slot == footprint.slot
-                    || trusts_other_slots && *alike_at.get_or_insert(earlier.slot) != earlier.slot)
+                && (earlier.slot == footprint.slot || *alike_at.get_or_insert(earlier.slot) != earlier.slot)
             {
                 break;
             }
         }
-        None
+        self.awaited_read(replies, entry_id, footprint)
     }
 
-    /// Sends a request, or refuses it if it depends on a write that has failed.
-    fn send(
-        &mut self,
-        replies: &mut ReplyQueue,
-        mut request: ClientRequest,
-        footprint: Footprint,
-        out: &mut Vec<ClientRequest>,
-    ) {
-        let entry_id = entry_id_of(&request);
-        let follows_failure = |failed: Failed| {
-            is_before(failed.entry_id, entry_id)
-                && failed.until.is_none_or(|until| is_before(entry_id, until))
-                && footprint.builds_on(failed.footprint, self.order)
-        };
-        if self.failed.is_some_and(follows_failure) {
-            // Requests that depend on this refused one must not run either.
-            if let Some(failed) = &mut self.failed {
-                failed.footprint = Footprint::ANY_WRITE;
-            }
-            return self.refuse(replies, &request, Refusal::EarlierFailed);
-        }
-        if footprint.may_leave_slot
-            && let ForwardBody::Write(Op::Run(run)) = &mut request.body
+    /// Sends a request by itself, or refuses it if it depends on a write that has failed.
+    fn send(&mut self, replies: &mut ReplyQueue, held: Held, out: &mut Vec<ClientRequest>) {
+        if self
+            .failures
+            .affect(held.entry_id(), held.footprint, self.rules.order)
         {
-            if self.scripts.is_empty() {
-                self.chain = run.seed;
-            }
-            scripts::join_chain(run, mix(self.chain, footprint.slot.into()), entry_id as u16);
-            self.scripts.insert(entry_id, request.clone());
+            self.failures.add_refused();
+            self.forget(replies, held.entry_id());
+            let outcome = ClientOutcome::NotApplied(Refusal::EarlierFailed);
+            self.ended.push_back((held.request.id, outcome));
+        } else if held.footprint.may_leave_slot {
+            out.push(held.request.clone());
+            self.in_flight.push(held);
+        } else {
+            out.push(held.request);
         }
-        out.push(request);
     }
 
-    /// Refuses a request. That does not extend the failure, or a connection that is never idle would be refused
-    /// forever.
-    fn refuse(&mut self, replies: &mut ReplyQueue, request: &ClientRequest, refusal: Refusal) {
-        self.end(replies, entry_id_of(request));
-        self.refused.push_back((request.id, refusal));
-    }
-
-    /// Takes the next request that was refused and will not be sent.
+    /// Sends the held requests from the front, until one has to wait.
     #[inline]
-    pub(crate) fn next_refused(&mut self) -> Option<(RequestId, Refusal)> {
-        self.refused.pop_front()
+    pub(crate) fn release(&mut self, replies: &mut ReplyQueue, out: &mut Vec<ClientRequest>) {
+        while self.awaited.is_none() && self.in_flight.is_empty() && !self.held.is_empty() {
+            self.release_first(replies, out);
+        }
     }
 
-    /// Records an outcome, and sends the requests that waited for it. Returns false if the outcome is not final,
-    /// because the request will be sent again to the coordinator.
+    #[inline(never)]
+    fn release_first(&mut self, replies: &mut ReplyQueue, out: &mut Vec<ClientRequest>) {
+        let (entry_id, footprint) = (self.held[0].entry_id(), self.held[0].footprint);
+        self.awaited = self.blocker(replies, entry_id, footprint);
+        if self.awaited.is_some() {
+            return;
+        }
+        let plan = self.plan(replies);
+        self.is_gathering = !matches!(plan, Plan::Alone);
+        match plan {
+            Plan::Await(entry_id) => self.awaited = Some(entry_id),
+            Plan::Gather(count) => {
+                self.in_flight = (0..count).filter_map(|_| self.take_first()).collect();
+                out.push(self.gather(&self.in_flight));
+            }
+            // A blocked command gives up its entry when its client disconnects.
+            Plan::Alone => {
+                if let Some(held) = self.take_first().filter(|_| replies.awaits(entry_id)) {
+                    self.send(replies, held, out);
+                }
+            }
+        }
+    }
+
+    /// Records the outcome of a request. The caller then calls [`Pipeline::release`].
     #[inline]
     pub(crate) fn complete(
         &mut self,
         replies: &mut ReplyQueue,
         entry_id: u32,
         outcome: &ClientOutcome,
-        out: &mut Vec<ClientRequest>,
-    ) -> bool {
-        let Some(footprint) = self.end(replies, entry_id) else {
-            return true;
-        };
-        let is_final =
-            !footprint.may_leave_slot || self.script_ended(replies, entry_id, footprint.slot, outcome);
-        if !matches!(outcome, ClientOutcome::Done(_)) && footprint.writes && is_final {
-            self.note_failure(entry_id, footprint, outcome);
-        }
-        if !self.held.is_empty() && self.awaited.is_none_or(|awaited| awaited == entry_id) {
-            self.release(replies, out);
-        }
-        is_final
-    }
-
-    /// Records a failed write, so that later requests that depend on it are refused.
-    pub(crate) fn note_failure(
-        &mut self,
-        mut entry_id: u32,
-        mut footprint: Footprint,
-        outcome: &ClientOutcome,
-    ) {
-        use Refusal::{KeyTooLong, OtherCommand, SessionFromFuture};
-        // As in Redis, a pipeline continues after an error that the client itself has caused.
-        if let ClientOutcome::NotApplied(KeyTooLong | OtherCommand | SessionFromFuture) = outcome {
-            return;
-        }
-        if let Some(other) = self.failed {
-            entry_id = if is_before(entry_id, other.entry_id) {
-                entry_id
-            } else {
-                other.entry_id
-            };
-            footprint = if footprint == other.footprint {
-                footprint
-            } else {
-                Footprint::ANY_WRITE
-            };
-        }
-        self.failed = Some(Failed {
-            footprint,
-            entry_id,
-            until: None,
-        });
-    }
-
-    /// Handles the outcome of a script. Returns false if it has left its slot, and is now held for the coordinator.
-    fn script_ended(
-        &mut self,
-        replies: &mut ReplyQueue,
-        entry_id: u32,
-        slot: u16,
-        outcome: &ClientOutcome,
-    ) -> bool {
-        let was_ahead =
-            |held: &Held| held.left == Some(slot) && is_before(entry_id_of(&held.request), entry_id);
-        match (self.scripts.remove(&entry_id), outcome) {
-            (Some(request), ClientOutcome::NotApplied(Refusal::LeavesSlot)) => {
-                // Only the first returned script has left its slot. The later ones of its chain have not even started.
-                if !self.held.iter().any(was_ahead) {
-                    let capacity = LEAVING_MAX - self.leaving.len();
-                    let copy = |name: Bytes| Bytes::copy_from_slice(&name);
-                    let names = scripts_of(&request).take(capacity);
-                    self.leaving
-                        .extend(names.map(|(digest, function)| (copy(digest), function.map(copy))));
-                }
-                let request = for_coordinator(request);
-                let footprint = Footprint::of(&request, self.allows_cross_shard);
-                self.begin(replies, entry_id, footprint);
-                self.hold(request, footprint, Some(slot));
-                return false;
+    ) -> Completed {
+        self.awaited.take_if(|awaited| *awaited == entry_id);
+        if self
+            .in_flight
+            .first()
+            .is_some_and(|first| first.entry_id() == entry_id)
+        {
+            let mut sent = std::mem::take(&mut self.in_flight);
+            if std::mem::take(&mut self.is_gathering) {
+                return Completed::Gathered(self.gathered_ended(replies, sent, outcome));
             }
-            // This script may have run although an earlier one was returned, because a new leader does not know that
-            // the chain is broken. The earlier ones can no longer run in order.
-            (_, ClientOutcome::Done(_) | ClientOutcome::Unknown(_)) => {
-                while let Some(held) = self.find_left(was_ahead).and_then(|at| self.take_held(at)) {
-                    self.refuse(replies, &held.request, Refusal::Overtaken);
-                    self.note_failure(entry_id_of(&held.request), held.footprint, outcome);
-                }
-            }
-            _ => {}
-        }
-        true
-    }
-
-    /// Finds a returned script among the held requests. Such scripts are at the front, because scripts are sent in
-    /// order.
-    fn find_left(&self, which: impl Fn(&Held) -> bool) -> Option<usize> {
-        self.held
-            .iter()
-            .take_while(|held| held.left.is_some())
-            .position(which)
-    }
-
-    /// Sends the held requests from the front, until one has to wait.
-    fn release(&mut self, replies: &mut ReplyQueue, out: &mut Vec<ClientRequest>) {
-        while let Some(first) = self.held.front() {
-            let entry_id = entry_id_of(&first.request);
-            // A returned script goes to the coordinator only when the scripts after it are back too (Q3).
-            let script = self.scripts.keys().next().filter(|_| first.left.is_some());
-            self.awaited = script
-                .copied()
-                .or_else(|| self.blocker(replies, entry_id, first.footprint));
-            if self.awaited.is_some() {
-                return;
-            }
-            // A blocked command gives up its entry when its client disconnects.
-            if let Some(held) = self.take_held(0).filter(|_| replies.awaits(entry_id)) {
-                self.send(replies, held.request, held.footprint, out);
+            if *outcome == ClientOutcome::NotApplied(Refusal::LeavesSlot) {
+                self.reroute(replies, &mut sent[0]);
+                self.hold_again(sent);
+                return Completed::Rerouted;
             }
         }
+        self.end(replies, entry_id, outcome);
+        Completed::Final
     }
 
-    /// Whether a request has yet to be sent, or may have to be sent again to the coordinator.
-    pub(crate) fn has_unsent(&self) -> bool {
-        !self.held.is_empty() || !self.scripts.is_empty()
+    /// Addresses a script that has left its slot to the coordinator.
+    fn reroute(&mut self, replies: &mut ReplyQueue, held: &mut Held) {
+        self.scripts.has_left(&held.request);
+        self.forget(replies, held.entry_id());
+        send_to_coordinator(&mut held.request);
+        held.footprint = Footprint::of(&held.request, true);
+        self.barriers += 1;
+        replies.swap_footprint(held.entry_id(), Some(held.footprint));
+    }
+
+    /// Records the final outcome of a request.
+    #[inline]
+    fn end(&mut self, replies: &mut ReplyQueue, entry_id: u32, outcome: &ClientOutcome) {
+        if let Some(footprint) = self.forget(replies, entry_id)
+            && footprint.writes
+            && !matches!(outcome, ClientOutcome::Done(_))
+        {
+            self.failures.add(entry_id, footprint, outcome);
+        }
+    }
+
+    #[inline]
+    fn forget(&mut self, replies: &mut ReplyQueue, entry_id: u32) -> Option<Footprint> {
+        let footprint = replies.swap_footprint(entry_id, None)?;
+        self.barriers -= usize::from(footprint.is_barrier());
+        Some(footprint)
+    }
+
+    /// Takes the next final outcome that has not come from the store.
+    #[inline]
+    pub(crate) fn next_ended(&mut self) -> Option<(RequestId, ClientOutcome)> {
+        self.ended.pop_front()
+    }
+
+    /// How many requests have yet to be sent, or may have to be sent again.
+    #[inline]
+    pub(crate) fn unsent(&self) -> usize {
+        self.held.len() + self.in_flight.len()
     }
 
     pub(crate) fn free_buffers(&mut self) {
         self.held.shrink_to_fit();
-        self.refused.shrink_to_fit();
+        self.ended.shrink_to_fit();
     }
 }
 
-fn calls_of(request: &ClientRequest) -> impl Iterator<Item = ScriptCall<'_>> {
-    let commands = match &request.body {
-        ForwardBody::Write(Op::Run(run)) => &run.commands[..],
-        _ => &[],
+/// Readdresses a script request.
+fn send_to_coordinator(request: &mut ClientRequest) {
+    let (run, writes) = match &request.body {
+        ForwardBody::Write(Op::Run(run)) => (Run::clone(run), true),
+        ForwardBody::Read(Query::Run(run)) => (run.clone(), false),
+        body => unreachable!("{body:?} is no script of database 0, and cannot leave its slot"),
     };
-    commands.iter().filter_map(|command| ScriptCall::of(command))
-}
-
-fn scripts_of(request: &ClientRequest) -> impl Iterator<Item = ScriptName> {
-    calls_of(request).map(|call| (call.digest.clone(), call.function.cloned()))
-}
-
-/// The same script request, addressed to the coordinator.
-fn for_coordinator(request: ClientRequest) -> ClientRequest {
-    let ForwardBody::Write(Op::Run(run)) = request.body else {
-        unreachable!("only scripts of database 0 leave their slot")
-    };
-    ClientRequest {
-        target: Target::Slot(COORDINATOR_SLOT),
-        body: CrossShard::of(request.stream, 0, *run).into_body(true),
-        mode: RouteMode::Proxy,
-        ..request
-    }
+    request.body = CrossShard::of(request.stream, 0, run).into_body(writes);
+    (request.target, request.mode) = (Target::Slot(COORDINATOR_SLOT), RouteMode::Proxy);
 }
