@@ -13,11 +13,11 @@ use std::{
     collections::HashMap,
     hash::{BuildHasherDefault, Hasher},
     iter,
-    ops::Bound,
+    ops::{Bound, Range},
 };
 
 use bytes::Bytes;
-use quorate_storage::engine::{Counted, EngineError, Layer, Pairs, View, WriteBatch};
+use quorate_storage::engine::{Counted, EngineError, Layer, Pairs, ScanHint, View, WriteBatch};
 use siphasher::sip::SipHasher13;
 
 use self::ordered::Ordered;
@@ -148,12 +148,27 @@ impl<'a> Txn<'a> {
             Order::Ascending => self.view.scan(start, end),
             Order::Descending => self.view.scan_reverse(start, end),
         };
+        self.merge(stored, start..end, order, order == Order::Ascending)
+    }
+
+    /// Merges the changes in a range into its `stored` pairs. Ranges of deleted rows may be skipped only if `stored` is
+    /// ascending and leaves no pair out.
+    fn merge<'p>(
+        &'p self,
+        stored: Pairs<'p>,
+        range: Range<&[u8]>,
+        order: Order,
+        may_skip: bool,
+    ) -> Pairs<'p> {
         if self.changes.is_empty() {
             return stored;
         }
         self.ordered.borrow_mut().catch_up(&self.changes);
         let mut stored = stored.peekable();
-        let mut left = (Bound::Included(start.to_vec()), Bound::Excluded(end.to_vec()));
+        let mut left = (
+            Bound::Included(range.start.to_vec()),
+            Bound::Excluded(range.end.to_vec()),
+        );
         let mut own = self.first_changed(&left, order);
         Box::new(iter::from_fn(move || {
             let (mut deletes, mut first) = (0, None);
@@ -190,7 +205,7 @@ impl<'a> Txn<'a> {
                 }
                 deletes += 1;
                 if deletes % SKIP_EVERY == 0
-                    && order == Order::Ascending
+                    && may_skip
                     && let Bound::Excluded(end) = &left.1
                 {
                     let first = first.get_or_insert_with(|| key.clone()).clone();
@@ -439,6 +454,11 @@ impl View for Txn<'_> {
 
     fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
         self.range(start, end, Order::Descending)
+    }
+
+    fn scan_hinted(&self, start: &[u8], end: &[u8], hint: ScanHint<'_>) -> Pairs<'_> {
+        let stored = self.view.scan_hinted(start, end, hint);
+        self.merge(stored, start..end, Order::Ascending, hint.filter.is_none())
     }
 
     fn charge(&self, rows: u64) -> Result<(), EngineError> {

@@ -1,6 +1,7 @@
 //! Database 0 on real nodes behaves like a single Redis. The keys `a` to `d` are in four different shards.
 
 mod limits;
+mod many_keys;
 mod random;
 
 use std::process::Command;

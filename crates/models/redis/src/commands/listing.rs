@@ -8,7 +8,7 @@ use quorate_request::SLOTS;
 use super::{Args, Done, Failure, Function, Stop, Words, commands};
 use crate::key_stats;
 use crate::keys::Keys;
-use crate::ops::scan::scan_location;
+use crate::ops::scan::{scan_fetched, scan_location};
 use crate::text::integer;
 
 commands! {
@@ -65,10 +65,15 @@ fn page(keys: &Keys<'_, '_>, asked: &ScanIn) -> Result<(Option<ScanPosition>, Ve
     if keys.database == 0 && !keys.spans_shards {
         return Err(SHARDED.into());
     }
-    match scan_location(
+    let scan = if keys.spans_shards {
+        scan_fetched
+    } else {
+        scan_location
+    };
+    match scan(
         keys.txn,
         keys.location,
-        |key| keys.read_time_of(keys.location, key),
+        |key: &[u8]| keys.read_time_of(keys.location, key),
         asked,
     )? {
         Answer::Page { next, keys, count } => Ok((next, keys, count)),

@@ -8,6 +8,7 @@ use quorate_proto::ReplyWriter;
 use super::read_all::whole;
 use super::{Args, Done, Failure, Function, Stop, commands, scan};
 use crate::collections::Set;
+use crate::keys::misses::{is_in_all, try_each};
 use crate::keys::{Class, Keys, absent_if_missed};
 use crate::layout::slot_of;
 
@@ -308,12 +309,10 @@ fn intersect_up_to(keys: &Keys<'_, '_>, sets: &[Set], limit: u64) -> Result<Vec<
     let Some((smallest, others)) = sets.split_first() else {
         return Ok(found);
     };
-    'members: for member in smallest.0.iter(keys) {
+    for member in smallest.0.iter(keys) {
         let (member, _) = member?;
-        for set in others {
-            if absent_if_missed(set.0.get(keys, &member))?.is_none() {
-                continue 'members;
-            }
+        if !is_in_all(others, |set| Ok(set.0.get(keys, &member)?.is_some()))? {
+            continue;
         }
         found.push(member);
         if found.len() as u64 == limit {
@@ -328,23 +327,27 @@ fn unite(keys: &Keys<'_, '_>, sets: &[Set]) -> Result<Vec<Bytes>, Stop> {
         return members_of(keys, sets);
     }
     let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
-    for member in sets.iter().flat_map(|set| set.0.iter(keys)) {
-        let (member, _) = member?;
-        if seen.insert(member.clone()) {
-            found.push(member);
+    try_each(sets, |set| {
+        for member in set.0.iter(keys) {
+            let (member, _) = member?;
+            if seen.insert(member.clone()) {
+                found.push(member);
+            }
         }
-    }
+        Ok(())
+    })?;
     Ok(found)
 }
 
 /// The members of any of the sets, in ascending order.
 fn members_of<'s>(keys: &Keys<'_, '_>, sets: impl IntoIterator<Item = &'s Set>) -> Result<Vec<Bytes>, Stop> {
     let mut all = BTreeSet::new();
-    for set in sets {
+    try_each(sets, |set| {
         for member in set.0.iter(keys) {
             all.insert(member?.0);
         }
-    }
+        Ok(())
+    })?;
     Ok(all.into_iter().collect())
 }
 

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use quorate_model_common::panics;
@@ -19,7 +19,10 @@ use quorate_proto::{BatchId, Feature, LockToken, Outcome, Prepare, Publication, 
 use quorate_request::{Address, SLOTS};
 use quorate_storage::engine::EngineError;
 
-use super::fetched::{Fetched, Need};
+use super::chain::Trail;
+use super::fetched::Fetched;
+use super::need::Need;
+use super::recent::RecentKeys;
 use super::rows::{slot_of, space_of, with_space};
 use super::speculation::Speculation;
 use super::transaction::{Effects, TOO_MUCH, Transaction};
@@ -38,8 +41,8 @@ const FULL_BYTES: usize = 1 << 20;
 /// might not fit into a log entry.
 const LARGE_BYTES: usize = 32 << 20;
 
-/// After this many passes with misses, a transaction also gets the neighbors of missed elements fetched, and
-/// every second pass speculates on missing keys.
+/// After this many passes with misses, a transaction also gets the neighbors of missed elements fetched and its
+/// chains of keys followed, and every second pass speculates on missing keys.
 const STALLS_MAX: u32 = 3;
 
 /// After this many passes with misses, the batch's time advances only once the transaction misses nothing. It
@@ -54,8 +57,8 @@ const AROUND_BYTES_MAX: usize = 128 << 20;
 pub struct Signals {
     /// The running script must be aborted, and no other may start.
     pub is_killed: Arc<AtomicBool>,
-    /// The pass has missed a row, so whatever runs from now on will be discarded.
-    pub has_missed: Arc<AtomicBool>,
+    /// How many needs the pass has found. From the first one on, whatever runs will be discarded.
+    pub misses: Arc<AtomicUsize>,
 }
 
 /// The state of a batch between passes: the fetched rows, and the results of the transactions that have run
@@ -66,6 +69,8 @@ pub struct BatchExecutor {
     pub fetched: Fetched,
     /// If set, the next transaction fails with this error instead of running.
     pub refusal: Option<&'static str>,
+    /// If set, the next pass is a reconnaissance pass on these keys. Nothing may be fetched before it.
+    pub recent: Option<Arc<RecentKeys>>,
     /// Whether the batch accepts no further transaction.
     pub is_full: bool,
     /// The panics that passes have [contained](panics::contain). The caller takes and reports them.
@@ -74,6 +79,7 @@ pub struct BatchExecutor {
     stalls: u32,
     /// Whether the next transaction has run without a miss, but at a time that was outdated.
     awaits_new_time: bool,
+    has_listed_keys: bool,
     reads: BTreeMap<Region, RowRange>,
 }
 
@@ -142,19 +148,23 @@ impl BatchExecutor {
                 wall_ms: Some(wall_ms),
             };
         }
-        let mut view = PartialView::new(&self.fetched, self.written.generation, &signals.has_missed);
+        let recent = self.recent.take();
+        let mut view = PartialView::new(&self.fetched, self.written.generation, &signals.misses);
+        view.recent = recent.as_deref();
         view.may_ask_counts = setting.cluster_version >= Feature::LargeKeys.since();
+        view.may_filter = setting.cluster_version >= Feature::FetchesAtShards.since();
         let mut txn = Txn::new(&view);
         for ((_, row), value) in &self.written.changes {
             txn.change(with_space(row), value.clone());
         }
         let (mut missed, mut bytes) = (Vec::new(), self.written.bytes);
-        self.stalls += 1;
+        self.stalls += u32::from(recent.is_none());
         for transaction in transactions {
             let refusal = self.refusal.filter(|_| missed.is_empty());
             let is_stalled = missed.is_empty() && self.stalls > STALLS_MAX;
             view.speculation
                 .replace((is_stalled && self.stalls.is_multiple_of(2)).then(Speculation::default));
+            view.trail.replace(is_stalled.then(Trail::default));
             let mut run = |refusal| Attempt::run(transaction, refusal, (&txn, &view), setting, runner);
             let attempt = panics::contain(|| Ok(run(refusal))).unwrap_or_else(|panic| {
                 self.panics.push(panic);
@@ -181,7 +191,7 @@ impl BatchExecutor {
                 let slots = BTreeSet::from_iter(needs.iter().map(Need::slot));
                 needs.extend(slots.into_iter().map(|slot| Need::Shards(slot..slot + 1)));
             }
-            let counts = needs.is_empty() && missed.is_empty();
+            let counts = needs.is_empty() && missed.is_empty() && recent.is_none();
             if !counts {
                 missed.push(needs);
             }
@@ -204,6 +214,7 @@ impl BatchExecutor {
                 break;
             }
         }
+        self.has_listed_keys |= view.has_listed_keys.get();
         for (region, mut range) in view.take_reads() {
             range.limit = range
                 .limit
@@ -211,6 +222,19 @@ impl BatchExecutor {
             self.reads.insert(region, range);
         }
         missed
+    }
+
+    /// When the leaders' clocks have reached the batch's times, by the coordinator's monotonic clock. The batch must
+    /// not take effect earlier (T5).
+    #[must_use]
+    pub fn times_reached_us(&self) -> u64 {
+        self.fetched.clocks.reached_us
+    }
+
+    /// Whether the transactions have listed or counted keys. Only so can a batch find a key expired without removing it.
+    #[must_use]
+    pub fn has_listed_keys(&self) -> bool {
+        self.has_listed_keys
     }
 
     /// How many transactions have run.
@@ -244,6 +268,13 @@ impl BatchExecutor {
     /// The ranges of elements that were read last, with their slots. The limit of each is the number of rows that were read.
     pub fn reads(&self) -> impl Iterator<Item = (u16, &RowRange)> {
         self.reads.values().map(|range| (slot_of(&range.start), range))
+    }
+
+    /// Records the keys that the batch has used, as it leaves them.
+    pub fn leave_keys_in(&self, recent: &mut RecentKeys) {
+        let written = self.written.changes.iter().map(|((_, row), value)| (row, value));
+        let generation = self.fetched.generation.max(self.written.generation);
+        recent.replace(self.fetched.rows.iter().chain(written), generation);
     }
 
     /// For each transaction, whether a store with these slots must refuse it if its disk is full (H1).

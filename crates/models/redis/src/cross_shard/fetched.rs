@@ -4,85 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
 
 use bytes::Bytes;
-use quorate_proto::{Answer, LockSlots, LockedSlots, Outcome, RowRange, Session, SessionWrite, WatchedKey};
+use quorate_proto::{Answer, LockedSlots, Outcome, RowRange, Session, SessionWrite, WatchedKey};
 
+use super::need::{Need, ROW_BYTES};
 use super::rows;
 use crate::collections::Tree;
+use crate::key_stats::CountRequest;
 use crate::keys::clocks::{ClockReading, Clocks};
-use crate::layout::{self, DATABASES_SLOT};
-
-/// The approximate memory overhead of a row.
-const ROW_BYTES: usize = 96;
-
-/// Something that a transaction needs from a shard. Asking for it also locks its slot.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Need {
-    /// Only the lock on a slot.
-    Slot(u16),
-    /// Locks on all slots of the shards that overlap this range.
-    Shards(Range<u16>),
-    /// A row.
-    Row(Bytes),
-    /// The first rows of a range.
-    Range(RowRange),
-    /// Whether a write of an exactly-once session, whose answer is stored under this slot, has already run.
-    Session(u16, SessionWrite),
-    /// Whether a watched key has changed.
-    Watch(WatchedKey),
-}
-
-impl Need {
-    /// Asks for a key's row without the payload of a string.
-    pub(super) fn outline(row: Bytes) -> Self {
-        Self::Range(RowRange {
-            end: [&row[..], &[0]].concat().into(),
-            start: row,
-            is_descending: false,
-            limit: 2,
-            omits_strings: true,
-        })
-    }
-
-    /// The slot whose shard is to be asked.
-    #[must_use]
-    pub fn slot(&self) -> u16 {
-        match self {
-            Self::Slot(slot) | Self::Shards(Range { start: slot, .. }) | Self::Session(slot, _) => *slot,
-            Self::Row(row) | Self::Range(RowRange { start: row, .. }) => rows::slot_of(row),
-            Self::Watch(watch) if watch.database == 0 => layout::slot_of(&watch.key),
-            Self::Watch(_) => DATABASES_SLOT,
-        }
-    }
-
-    /// Adds this need to a request. Returns roughly how many bytes that adds.
-    pub fn add_to(&self, request: &mut LockSlots) -> usize {
-        let bytes = match self {
-            Self::Shards(_) => {
-                request.is_whole = true;
-                return 0;
-            }
-            Self::Slot(_) => 0,
-            Self::Row(row) => {
-                request.rows.push(row.clone());
-                row.len()
-            }
-            Self::Range(range) => {
-                request.ranges.push(range.clone());
-                range.start.len() + range.end.len()
-            }
-            Self::Session(slot, write) => {
-                request.sessions.push((*slot, *write));
-                0
-            }
-            Self::Watch(watch) => {
-                request.watched.push(watch.clone());
-                watch.key.len()
-            }
-        };
-        request.slots.push(self.slot());
-        ROW_BYTES + bytes
-    }
-}
 
 /// Everything that a batch has read under its locks. None of it can change while they are held.
 #[derive(Debug, Default)]
@@ -192,6 +120,12 @@ impl Fetched {
                 slots.start < slots.end
             }
             Need::Row(row) => !self.rows.contains_key(row),
+            Need::Chain(chain) => loop {
+                match self.rows.get(&chain.row) {
+                    Some(value) if chain.advance(value.as_ref()) => {}
+                    fetched => break fetched.is_none(),
+                }
+            },
             Need::Session(_, write) => self.earlier_outcome(write).is_none(),
             Need::Watch(watch) => !self.verdicts.contains_key(watch),
             // Elements may be long, so one answer is enough for another pass.
@@ -207,6 +141,24 @@ impl Fetched {
                 range.limit > 0 && range.start < range.end
             }
         }
+    }
+
+    /// The needs by which another batch fetches the same rows and ranges, all at once.
+    #[must_use]
+    pub fn needs_to_repeat(&self) -> Vec<Need> {
+        // A count is for one time, which the other batch will not have.
+        let rows = self.rows.keys().filter(|row| CountRequest::of(row).is_none());
+        let ranges = self.ranges.iter().map(|(start, end)| RowRange {
+            start: start.clone(),
+            end: end.clone(),
+            is_descending: false,
+            limit: u32::MAX,
+            omits_strings: true,
+        });
+        rows.cloned()
+            .map(Need::Row)
+            .chain(ranges.map(Need::Range))
+            .collect()
     }
 
     /// The value of an element that has been fetched.

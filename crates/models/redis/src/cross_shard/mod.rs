@@ -9,8 +9,11 @@
 //! | --- | --- |
 //! | `transaction` | one request: what it is known to need, and how it runs |
 //! | `executor` | the passes over a batch, and its writes |
-//! | `fetched`, `rows` | what the shards have answered, and how their rows are named |
+//! | `need`, `fetched`, `rows` | what the shards are asked, what they have answered, and how their rows are named |
 //! | `view`, `speculation` | the fetched rows as commands read them, and the guesses for other keys |
+//! | `chain` | prefetching of keys of which each names the next |
+//! | `recent` | old values of keys, from which the reads of scripts are predicted |
+//! | `matching` | the patterns of KEYS and SCAN, which the shards apply |
 //! | `participant` | the shard's side of a fetch |
 //!
 //! Two parts are in `keys/`, because commands call them: `clocks` chooses the batch's time in each shard, and
@@ -18,9 +21,13 @@
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 
+mod chain;
 mod executor;
 mod fetched;
+mod matching;
+mod need;
 pub mod participant;
+mod recent;
 mod rows;
 mod speculation;
 mod transaction;
@@ -32,8 +39,11 @@ use crate::layout::slot_of;
 
 pub use crate::commands::reaches_further;
 pub use crate::keys::clocks::{ClockReading, LocalTime};
+pub use chain::Chain;
 pub use executor::{BatchExecutor, Signals};
-pub use fetched::{Fetched, Need};
+pub use fetched::Fetched;
+pub use need::Need;
+pub use recent::RecentKeys;
 pub use transaction::{Transaction, answer_slot, only_write, question_about, selected_by};
 
 /// Whether commands that start in this database need the coordinator. A script may still find out later that

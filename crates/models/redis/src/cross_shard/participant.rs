@@ -12,11 +12,13 @@ use quorate_proto::{FetchedRange, RowRange};
 use quorate_request::SLOTS;
 use quorate_storage::engine::{EngineError, Pairs, View};
 
+use super::matching::{Filter, real_name};
 use crate::key_stats::CountRequest;
 use crate::layout::{
     COUNT, DATA, DATABASES_SLOT, ELEMENT, EXPIRY, GARBAGE, HEADER_BYTES, Kind, PREPARED, Space, Spaces,
     Stored, prefix_of, range_of, slot_of, unsharded,
 };
+use crate::text::glob::match_rows;
 
 /// The overhead charged per row, so that a byte budget also limits the number of small rows.
 const ROW_BYTES: usize = 64;
@@ -35,7 +37,8 @@ pub fn slot_of_row(row: &[u8]) -> Option<u16> {
 /// The slots that rows in a range may belong to; `None` if rows of this kind are not sorted by slot.
 #[must_use]
 pub fn slots_of_range(range: &RowRange) -> Option<Range<u16>> {
-    let kind = *range.start.first()?;
+    let (start, end) = (real_name(&range.start), real_name(&range.end));
+    let kind = *start.first()?;
     if ![DATA, ELEMENT, GARBAGE].contains(&kind) {
         return unsharded::KINDS
             .contains(&kind)
@@ -43,11 +46,11 @@ pub fn slots_of_range(range: &RowRange) -> Option<Range<u16>> {
     }
     let slot_at =
         |bound: &[u8]| u16::from_be_bytes([1, 2].map(|at| bound.get(at).copied().unwrap_or(0))).min(SLOTS);
-    let end = match range.end.first() {
-        Some(same) if *same == kind => slot_at(&range.end) + u16::from(range.end.len() > 3),
+    let end = match end.first() {
+        Some(same) if *same == kind => slot_at(end) + u16::from(end.len() > 3),
         _ => SLOTS,
     };
-    Some(slot_at(&range.start)..end)
+    Some(slot_at(start)..end)
 }
 
 /// The slot of an engine key, if it is a key of database 0.
@@ -117,7 +120,7 @@ impl<'a> Fetcher<'a> {
         Ok(found)
     }
 
-    /// Reads this shard's part of a range, until the budget is used up. `None` if there is no such part.
+    /// Reads this shard's part of a range, until the budget is used up. `None` if there is no such part, or its first row does not fit.
     ///
     /// # Errors
     ///
@@ -126,6 +129,7 @@ impl<'a> Fetcher<'a> {
         let Some((mut start, mut end)) = self.own_part(asked).filter(|_| self.bytes <= self.bytes_max) else {
             return Ok(None);
         };
+        let (filter, _) = Filter::split(&asked.start);
         let (view, kind) = (self.view, start[0]);
         let (from, to) = (self.engine_key(kind, &start), self.engine_key(kind, &end));
         let pairs: Pairs<'_> = if to.strip_suffix(&[0]) == Some(&from[..]) {
@@ -137,10 +141,24 @@ impl<'a> Fetcher<'a> {
             view.scan(&from, &to)
         };
         let mut rows = Vec::new();
-        for pair in pairs {
+        for (nth, pair) in pairs.enumerate() {
             let (key, mut value) = pair?;
             let row = Bytes::from([&[kind][..], &key[HEADER_BYTES..]].concat());
-            if rows.len() >= asked.limit.max(1) as usize || !self.takes(row.len() + value.len()) {
+            if let Some(pattern) = filter.pattern() {
+                view.charge(match_rows(pattern, &row))?;
+            }
+            // A row that is left out is charged too, so that the budget limits the time of the scan.
+            let is_admitted = filter.admits(&row);
+            let bytes = if is_admitted {
+                filter.pattern().map_or(0, <[u8]>::len) + row.len() + value.len()
+            } else {
+                0
+            };
+            if rows.len() >= asked.limit.max(1) as usize || !self.takes(bytes) {
+                if nth == 0 {
+                    // An answer without rows would pass for a useful one, and so cost the coordinator a pass.
+                    return Ok(None);
+                }
                 if asked.is_descending {
                     // The smallest key after this one.
                     start = [&row[..], &[0]].concat().into();
@@ -149,39 +167,44 @@ impl<'a> Fetcher<'a> {
                 }
                 break;
             }
+            if !is_admitted {
+                continue;
+            }
             if asked.omits_strings && [DATA, unsharded::KEY].contains(&kind) {
                 let stored = Stored::decode(&value)?;
                 if stored.kind == Kind::String && !stored.is_chunked {
                     value.truncate(value.len() - stored.payload.len());
                 }
             }
-            rows.push((row, value));
+            rows.push((filter.name(row), value));
         }
         if asked.is_descending {
             rows.reverse();
         }
-        Ok((start < end).then_some(FetchedRange {
-            start,
-            end,
+        Ok((start < end).then(|| FetchedRange {
+            start: filter.name(start),
+            end: filter.name(end),
             omits_strings: asked.omits_strings,
             rows,
         }))
     }
 
+    /// The real names of the bounds of this shard's part of a range.
     fn own_part(&self, asked: &RowRange) -> Option<(Bytes, Bytes)> {
         let slots = slots_of_range(asked)
             .filter(|slots| slots.start < self.slots.end && self.slots.start < slots.end)?;
-        let kind = asked.start[0];
+        let [start, end] = [&asked.start, &asked.end].map(|bound| Filter::split(bound).1);
+        let kind = start[0];
         let border = |slot: u16| Bytes::from([&[kind][..], &slot.to_be_bytes()].concat());
         let start = if slots.start < self.slots.start {
             border(self.slots.start)
         } else {
-            asked.start.clone()
+            start
         };
         let end = if slots.end.min(SLOTS) > self.slots.end {
             border(self.slots.end)
         } else {
-            asked.end.clone().min(Bytes::from(vec![kind + 1]))
+            end.min(Bytes::from(vec![kind + 1]))
         };
         (start < end).then_some((start, end))
     }

@@ -13,39 +13,61 @@ use crate::layout::{Stored, generations_of};
 const EXAMPLES_MAX: usize = 8;
 
 /// A loop may never end on guessed values, so each fetched key allows only this many guesses.
-const GUESSES_PER_EXAMPLE: usize = 8;
+const GUESSES_PER_EXAMPLE: usize = 16;
+
+/// A guessed value may lead back to its own key, so there is a limit to how often keys are looked up on average.
+const LOOKUPS_PER_KEY_MAX: usize = 16;
+
+/// What a command finds in a key that is not fetched.
+#[derive(Clone)]
+pub(super) enum Guess {
+    Value(Bytes),
+    /// A value with element rows, which another key cannot share. The command ends as if it had missed an element.
+    Large,
+}
 
 #[derive(Default)]
 pub(super) struct Speculation {
     /// The rows that were found last.
-    examples: VecDeque<(Bytes, Bytes)>,
+    examples: VecDeque<(Bytes, Guess)>,
     /// Earlier guesses, because a command may look a key up twice.
-    guessed: BTreeMap<Bytes, Bytes>,
-    guesses_left: usize,
+    guessed: BTreeMap<Bytes, Guess>,
+    found: usize,
+    lookups: usize,
 }
 
 impl Speculation {
     pub(super) fn found(&mut self, row: &Bytes, value: &Bytes) {
-        // A value with element rows is no usable guess: another key cannot share them.
-        let is_whole = |stored: Stored| generations_of(&stored).next().is_none();
-        if self.guessed.is_empty() && key_of(row).is_some() && Stored::decode(value).is_ok_and(is_whole) {
+        if self.guessed.is_empty()
+            && key_of(row).is_some()
+            && let Ok(stored) = Stored::decode(value)
+        {
+            let guess = match generations_of(&stored).next() {
+                None => Guess::Value(value.clone()),
+                Some(_) => Guess::Large,
+            };
             self.examples.truncate(EXAMPLES_MAX - 1);
-            self.examples.push_front((row.clone(), value.clone()));
-            self.guesses_left += GUESSES_PER_EXAMPLE;
+            self.examples.push_front((row.clone(), guess));
+            self.found += 1;
         }
     }
 
-    pub(super) fn guess(&mut self, row: &Bytes) -> Option<Bytes> {
-        self.guesses_left = self.guesses_left.checked_sub(1)?;
+    /// `None` if the run must end.
+    pub(super) fn guess(&mut self, row: &Bytes) -> Option<Guess> {
+        self.lookups += 1;
+        let guesses = self.guessed.len();
+        if guesses >= GUESSES_PER_EXAMPLE * self.found || self.lookups > LOOKUPS_PER_KEY_MAX * (guesses + 1) {
+            return None;
+        }
         let key = key_of(row)?;
-        let (_, value) = self
+        let (_, guess) = self
             .examples
             .iter()
             .max_by_key(|(other, _)| key_of(other).map(|other| similarity(key, other)))?;
         Some(
             self.guessed
                 .entry(row.clone())
-                .or_insert_with(|| value.clone())
+                .or_insert_with(|| guess.clone())
                 .clone(),
         )
     }

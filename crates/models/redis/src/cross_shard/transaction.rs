@@ -12,7 +12,7 @@ use quorate_proto::{
 use quorate_request::{SLOTS, Unsplittable};
 use quorate_storage::engine::EngineError;
 
-use super::fetched::Need;
+use super::need::Need;
 use super::view::PartialView;
 use crate::apply::apply_to;
 use crate::commands;
@@ -116,7 +116,16 @@ impl Transaction {
     /// Whether the transaction runs a script, so that SCRIPT KILL applies to it.
     #[must_use]
     pub fn has_script(&self) -> bool {
-        matches!(&self.work, Work::Run { run, .. } if run.commands.iter().any(|args| ScriptCall::of(args).is_some()))
+        self.first_script().is_some()
+    }
+
+    /// The first script or function that the transaction calls.
+    #[must_use]
+    pub fn first_script(&self) -> Option<ScriptCall<'_>> {
+        let Work::Run { run, .. } = &self.work else {
+            return None;
+        };
+        run.commands.iter().find_map(|args| ScriptCall::of(args))
     }
 
     /// Whether a store with a full disk accepts the transaction (H1).
@@ -269,9 +278,9 @@ impl Transaction {
         })
     }
 
-    /// The outcome of the `nth` write, if an earlier attempt has run it.
+    /// The outcome of the `nth` write, if an earlier attempt has run it. A reconnaissance pass assumes that none has.
     fn settled(&self, view: &PartialView<'_>, nth: usize) -> Result<Option<Outcome>, EngineError> {
-        let Some((slot, write)) = self.writes.get(nth) else {
+        let Some((slot, write)) = self.writes.get(nth).filter(|_| view.recent.is_none()) else {
             return Ok(None);
         };
         let earlier_outcome = view.fetched.earlier_outcome(write).cloned();

@@ -8,16 +8,20 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use quorate_proto::RowRange;
 use quorate_request::SLOTS;
-use quorate_storage::engine::{EngineError, Pairs, View};
+use quorate_storage::engine::{EngineError, Pairs, ScanHint, View};
 
-use super::fetched::{Fetched, Need};
+use super::chain::{self, Trail};
+use super::fetched::Fetched;
+use super::matching::{Filter, real_name};
+use super::need::{Need, SEQUENTIAL_ROWS_MAX};
+use super::recent::RecentKeys;
 use super::rows::{collection_of, space_of, with_space};
-use super::speculation::Speculation;
+use super::speculation::{Guess, Speculation};
 use crate::collections::Tree;
 use crate::key_stats::CountRequest;
 use crate::keys::clocks::TransactionClock;
@@ -28,7 +32,7 @@ use crate::layout::{self, EntryTime, FETCHED, FLUSHED, unsharded, without_space}
 /// has read there.
 const AHEAD_ROWS: u32 = 32;
 const AHEAD_FACTOR: u32 = 4;
-const AHEAD_ROWS_MAX: u32 = 1 << 16;
+const AHEAD_ROWS_MAX: u32 = SEQUENTIAL_ROWS_MAX;
 
 /// Descending a tree takes one pass per level. This many passes are allowed for that before neighbors are
 /// fetched.
@@ -47,19 +51,28 @@ type Reads = (RowRange, Rc<Cell<u32>>);
 pub(super) struct PartialView<'a> {
     pub(super) fetched: &'a Fetched,
     pub(super) clock: TransactionClock<'a>,
-    /// The last generation (the number under which a large value's rows are stored) that was given out.
-    generation: u64,
-    has_missed: &'a AtomicBool,
+    /// The last generation (the number under which a large value's rows are stored) that the batch has given out.
+    given: u64,
+    /// Counts the needs of the whole pass.
+    misses: &'a AtomicUsize,
     /// Whether the running transaction ignores the payload of strings.
     pub(super) omits_strings: Cell<bool>,
     /// If set, this guesses the missing keys. Otherwise they are guessed to be absent.
     pub(super) speculation: RefCell<Option<Speculation>>,
+    /// Set in a reconnaissance pass, where this supplies the missing keys.
+    pub(super) recent: Option<&'a RecentKeys>,
+    /// If set, this looks for chains of keys.
+    pub(super) trail: RefCell<Option<Trail>>,
     /// Whether all stores understand a [`CountRequest`].
     pub(super) may_ask_counts: bool,
+    /// Whether all stores understand a [`Filter`].
+    pub(super) may_filter: bool,
+    /// Whether a command has listed or counted keys.
+    pub(super) has_listed_keys: Cell<bool>,
     needs: RefCell<Vec<Need>>,
     missed_bytes: Cell<usize>,
-    /// The elements among `needs`. Each change of a tree misses the same upper pages.
-    missed_elements: RefCell<BTreeSet<Bytes>>,
+    /// The rows among `needs`. Each change of a tree misses the same upper pages.
+    missed_rows: RefCell<BTreeSet<Bytes>>,
     /// The regions that already have a range in `needs`. Further ranges there would mostly fetch the same
     /// rows again.
     missed_regions: RefCell<BTreeSet<Region>>,
@@ -67,25 +80,29 @@ pub(super) struct PartialView<'a> {
 }
 
 impl<'a> PartialView<'a> {
-    pub(super) fn new(fetched: &'a Fetched, given: u64, has_missed: &'a AtomicBool) -> Self {
+    pub(super) fn new(fetched: &'a Fetched, given: u64, misses: &'a AtomicUsize) -> Self {
         Self {
             fetched,
             clock: TransactionClock::new(&fetched.clocks),
-            generation: given.max(fetched.generation),
-            has_missed,
+            given,
+            misses,
             omits_strings: Cell::default(),
             speculation: RefCell::default(),
+            recent: None,
+            trail: RefCell::default(),
             may_ask_counts: false,
+            may_filter: false,
+            has_listed_keys: Cell::default(),
             needs: RefCell::default(),
             missed_bytes: Cell::default(),
-            missed_elements: RefCell::default(),
+            missed_rows: RefCell::default(),
             missed_regions: RefCell::default(),
             reads: RefCell::default(),
         }
     }
 
     pub(super) fn note(&self, need: Need) {
-        self.has_missed.store(true, Ordering::Relaxed);
+        self.misses.fetch_add(1, Ordering::Relaxed);
         self.needs.borrow_mut().push(need);
     }
 
@@ -102,7 +119,7 @@ impl<'a> PartialView<'a> {
     }
 
     fn miss_element(&self, row: &Bytes) -> EngineError {
-        if self.missed_elements.borrow_mut().insert(row.clone()) {
+        if self.missed_rows.borrow_mut().insert(row.clone()) {
             self.note(Need::Row(row.clone()));
         }
         if self.affords_miss(row) {
@@ -160,7 +177,7 @@ impl<'a> PartialView<'a> {
     }
 
     pub(super) fn has_missed(&self) -> bool {
-        self.has_missed.load(Ordering::Relaxed)
+        self.misses.load(Ordering::Relaxed) > 0
     }
 
     pub(super) fn has_needs(&self) -> bool {
@@ -168,9 +185,13 @@ impl<'a> PartialView<'a> {
     }
 
     pub(super) fn take_needs(&self) -> Vec<Need> {
-        self.missed_elements.take();
+        self.missed_rows.take();
         self.missed_regions.take();
-        self.needs.take()
+        let mut needs = self.needs.take();
+        if let Some(trail) = self.trail.take().filter(|_| needs.len() <= chain::MISSES_MAX) {
+            needs.extend(trail.chains.into_iter().map(|chain| Need::Chain(Box::new(chain))));
+        }
+        needs
     }
 
     /// The ranges of elements that were read, each with the number of rows as its limit.
@@ -189,25 +210,56 @@ impl<'a> PartialView<'a> {
             .filter(|(_, range)| !range.omits_strings)
     }
 
+    /// No collection outside this batch has a higher generation.
+    fn stored_generation(&self) -> u64 {
+        self.recent
+            .map_or(self.fetched.generation, |recent| recent.generation)
+    }
+
     /// Whether the row is an element of a collection that this batch has made large, so that no shard has it.
     fn is_new(&self, row: &[u8]) -> bool {
-        collection_of(row).is_some_and(|(_, generation)| generation > self.fetched.generation)
+        collection_of(row).is_some_and(|(_, generation)| generation > self.stored_generation())
+    }
+
+    fn note_found(&self, row: &Bytes, value: &Bytes) {
+        if let Some(speculation) = self.speculation.borrow_mut().as_mut() {
+            speculation.found(row, value);
+        }
+        if let Some(trail) = self.trail.borrow_mut().as_mut() {
+            trail.found(row, value);
+        }
     }
 
     /// Records the miss of a row that is not an element, and guesses its value.
     fn guess(&self, row: Bytes) -> Result<Option<Bytes>, EngineError> {
-        let guess = match self.speculation.borrow_mut().as_mut() {
-            Some(speculation) => speculation.guess(&row).map(Some),
-            None => [layout::DATA, unsharded::KEY].contains(&row[0]).then_some(None),
-        };
-        let guess = guess.filter(|_| self.affords_miss(&row));
-        let is_outline = row[0] == layout::DATA && self.omits_strings.get();
-        self.note(if is_outline {
-            Need::outline(row)
-        } else {
-            Need::Row(row)
-        });
-        guess.ok_or_else(missed)
+        if self.missed_rows.borrow_mut().insert(row.clone()) {
+            if self
+                .trail
+                .borrow_mut()
+                .as_mut()
+                .is_some_and(|trail| trail.missed(&row))
+            {
+                // A guessed value would only lead back into the chain.
+                self.speculation.take();
+            }
+            let is_outline = row[0] == layout::DATA && self.omits_strings.get();
+            let need = if is_outline { Need::outline } else { Need::Row };
+            self.note(need(row.clone()));
+        }
+        if !self.affords_miss(&row) || ![layout::DATA, unsharded::KEY].contains(&row[0]) {
+            return Err(missed());
+        }
+        match self
+            .speculation
+            .borrow_mut()
+            .as_mut()
+            .map(|speculation| speculation.guess(&row))
+        {
+            None => Ok(self.recent.and_then(|recent| recent.get(&row))),
+            Some(Some(Guess::Value(value))) => Ok(Some(value)),
+            Some(Some(Guess::Large)) => Err(missed_element()),
+            Some(None) => Err(missed()),
+        }
     }
 
     /// Sends a [`CountRequest`] to the shards of its database, and sums up their answers.
@@ -215,6 +267,7 @@ impl<'a> PartialView<'a> {
         if !self.may_ask_counts {
             return Ok(None);
         }
+        self.has_listed_keys.set(true);
         let (mut slot, mut sum, mut miss) = (0, Some(0), None);
         while slot < SLOTS {
             let asked = CountRequest::for_slot(row, slot, self.clock.of(slot).map(EntryTime::read));
@@ -233,7 +286,7 @@ impl<'a> PartialView<'a> {
         miss.map_or(Ok(sum.map(CountRequest::value_of)), Err)
     }
 
-    fn range(&self, start: &[u8], end: &[u8], is_descending: bool) -> Pairs<'_> {
+    fn range(&self, start: &[u8], end: &[u8], is_descending: bool, hint: ScanHint<'_>) -> Pairs<'_> {
         let is_flushed = space_of(start) != FETCHED;
         let end = match space_of(end) {
             FETCHED => without_space(end),
@@ -243,7 +296,14 @@ impl<'a> PartialView<'a> {
         if is_flushed || start >= end || self.is_new(&start) {
             return Box::new(iter::empty());
         }
+        let filter = hint
+            .filter
+            .filter(|_| self.may_filter)
+            .map(Filter::of)
+            .unwrap_or_default();
+        let (start, end) = (filter.name(start), filter.name(end));
         let collection = collection_of(&start).map(|(prefix, _)| prefix);
+        self.has_listed_keys.update(|has| has || collection.is_none());
         let region = start.slice(..start.len().min(collection.map_or(0, <[u8]>::len) + 1));
         let region = (region, is_descending);
         let mut rest = RowRange {
@@ -251,7 +311,7 @@ impl<'a> PartialView<'a> {
             start: start.clone(),
             end: end.clone(),
             is_descending,
-            limit: AHEAD_ROWS,
+            limit: AHEAD_ROWS.max(hint.pairs),
         };
         let count = self.note_read(region.clone(), &rest);
         let known: Box<dyn Iterator<Item = (&Bytes, &Bytes)>> = if is_descending {
@@ -265,10 +325,14 @@ impl<'a> PartialView<'a> {
         let counted = Rc::clone(&count);
         let known = known.map(move |(row, value)| {
             counted.set(counted.get().saturating_add(1));
-            Ok((with_space(row), value.clone()))
+            Ok((with_space(real_name(row)), value.clone()))
         });
         Box::new(known.chain(rest.into_iter().map(move |mut rest| {
-            rest.limit += count.get().saturating_mul(AHEAD_FACTOR).min(AHEAD_ROWS_MAX);
+            let ahead = count
+                .get()
+                .saturating_mul(AHEAD_FACTOR)
+                .saturating_add(AHEAD_ROWS);
+            rest.limit = rest.limit.max(ahead.min(AHEAD_ROWS_MAX));
             Err(self.miss_range(&region, rest))
         })))
     }
@@ -287,7 +351,8 @@ impl<'a> PartialView<'a> {
 impl View for PartialView<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         if key[0] == layout::GENERATIONS {
-            return Ok(Some(Bytes::copy_from_slice(&self.generation.to_le_bytes())));
+            let last = self.given.max(self.stored_generation());
+            return Ok(Some(Bytes::copy_from_slice(&last.to_le_bytes())));
         }
         let row = without_space(key);
         if key[0] == FLUSHED || space_of(key) != FETCHED || self.is_new(&row) {
@@ -297,8 +362,8 @@ impl View for PartialView<'_> {
             return self.count(&row);
         }
         if let Some(value) = self.fetched.rows.get(&row) {
-            if let (Some(speculation), Some(value)) = (self.speculation.borrow_mut().as_mut(), value) {
-                speculation.found(&row, value);
+            if let Some(value) = value {
+                self.note_found(&row, value);
             }
             return Ok(value.clone());
         }
@@ -313,10 +378,14 @@ impl View for PartialView<'_> {
     }
 
     fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
-        self.range(start, end, false)
+        self.range(start, end, false, ScanHint::default())
     }
 
     fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
-        self.range(start, end, true)
+        self.range(start, end, true, ScanHint::default())
+    }
+
+    fn scan_hinted(&self, start: &[u8], end: &[u8], hint: ScanHint<'_>) -> Pairs<'_> {
+        self.range(start, end, false, hint)
     }
 }

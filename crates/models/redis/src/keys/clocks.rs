@@ -13,6 +13,10 @@
 //! agree give the whole batch one time, exactly as in Redis, and a clock outside a shard's range has no
 //! effect on that shard.
 //!
+//! That time is ahead of what the leader's clock is known to have reached, by as long as the answer was on its way. The
+//! batch must not take effect before the clock has caught up, or a key could expire early. It usually has by the time
+//! that the shards have voted, so this *commit wait* costs nothing.
+//!
 //! Codes such as T5 name rules in `docs/internals/rules.md`.
 
 use std::cell::Cell;
@@ -22,9 +26,13 @@ use quorate_proto::LockedSlots;
 
 use crate::layout::EntryTime;
 
-/// How far a shard's time may be ahead of what its leader's clock is known to have reached. Beyond that the
-/// leader is asked again, which costs a round trip whenever an answer took longer than this on its way back.
+/// How far a shard's time may be ahead of what its leader's clock is known to have reached, when the batch takes
+/// effect.
 const UNCONFIRMED_MS_MAX: u64 = 10;
+
+/// The longest commit wait. If it would be longer than this, or than half of the reading's round trip, the clocks
+/// probably differ, and the leader is asked again instead.
+const COMMIT_WAIT_US_MAX: u64 = 50_000;
 
 /// What the coordinator's own clocks show at one moment.
 #[derive(Clone, Copy, Debug)]
@@ -95,6 +103,8 @@ pub(crate) struct Clocks {
     pub(super) shards: BTreeMap<u16, ShardClock>,
     /// The moment that the batch has picked.
     pub(crate) moment: Option<LocalTime>,
+    /// The end of the commit wait, by the coordinator's monotonic clock.
+    pub(crate) reached_us: u64,
 }
 
 impl Clocks {
@@ -136,9 +146,20 @@ impl Clocks {
                 .last()
                 .map_or(shard.time_ms, |last_ms| shard.time_ms.max(*last_ms));
             // A clock that was read after the moment has already passed its whole range.
-            let is_confirmed = shard.reading.asked_us >= moment.mono_us;
-            if is_confirmed || time_ms <= shard.time_ms + UNCONFIRMED_MS_MAX {
+            let ClockReading {
+                asked_us,
+                answered_us,
+                ..
+            } = shard.reading;
+            let wait_us = match asked_us >= moment.mono_us {
+                true => 0,
+                false => (time_ms - shard.time_ms)
+                    .saturating_sub(UNCONFIRMED_MS_MAX)
+                    .saturating_mul(1000),
+            };
+            if wait_us <= COMMIT_WAIT_US_MAX.min(answered_us.saturating_sub(asked_us) / 2) {
                 (shard.time_ms, shard.is_chosen) = (time_ms, true);
+                self.reached_us = self.reached_us.max(moment.mono_us + wait_us);
             } else {
                 unconfirmed.push(*slot);
             }

@@ -2,10 +2,11 @@
 //!
 //! The elements of a collection must be consistent with each other and with the counts in its key, and
 //! commands rely on that. So an element is never guessed: the read fails, and the command is rolled back.
-//! That alone would take one pass per element. Three things let one pass find many misses, without ever
+//! That alone would take one pass per element. Four things let one pass find many misses, without ever
 //! showing a command an inconsistent state:
 //!
 //! - A command that names many elements reads them all before it changes any: [`Keys::look_ahead`].
+//! - A command on many collections goes on to the next one: [`try_each`].
 //! - A lookup whose caller can handle any answer may treat a miss as absence: [`absent_if_missed`].
 //! - The transaction or script continues after the failed command: see `scripts/misses.rs`.
 //!
@@ -14,6 +15,7 @@
 use quorate_storage::engine::EngineError;
 
 use super::Keys;
+use crate::error::{Done, Stop};
 
 const READ_OF_AN_ELEMENT: &str = "read of an element";
 
@@ -46,6 +48,38 @@ pub(crate) fn absent_if_missed<T>(found: Result<Option<T>, EngineError>) -> Resu
         Err(error) if is_missed_element(&error) => Ok(None),
         found => found,
     }
+}
+
+/// Like [`Iterator::try_for_each`], but a missed element fails it only after the remaining items have had their turn. What
+/// `work` does for those must not rely on the item that has failed.
+#[inline]
+pub(crate) fn try_each<T>(items: impl IntoIterator<Item = T>, mut work: impl FnMut(T) -> Done) -> Done {
+    let mut outcome = Ok(());
+    for item in items {
+        match work(item) {
+            Err(Stop::Engine(error)) if is_missed_element(&error) => outcome = Err(error.into()),
+            done => done?,
+        }
+    }
+    outcome
+}
+
+/// Whether `has` holds for all items, as for a member and the sets of an intersection. A missed element makes the answer
+/// false, but only after the remaining items were asked.
+#[inline]
+pub(crate) fn is_in_all<T>(
+    items: impl IntoIterator<Item = T>,
+    mut has: impl FnMut(T) -> Result<bool, EngineError>,
+) -> Result<bool, EngineError> {
+    let mut is_known = true;
+    for item in items {
+        match has(item) {
+            Ok(true) => {}
+            Err(error) if is_missed_element(&error) => is_known = false,
+            lacks => return lacks,
+        }
+    }
+    Ok(is_known)
 }
 
 impl Keys<'_, '_> {

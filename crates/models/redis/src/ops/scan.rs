@@ -4,7 +4,7 @@ use std::iter;
 
 use bytes::Bytes;
 use quorate_proto::{Answer, ScanIn, ScanPosition, Tally};
-use quorate_storage::engine::{EngineError, Pairs, View};
+use quorate_storage::engine::{EngineError, Pairs, ScanHint, View};
 
 use crate::key_stats;
 use crate::layout::{Databases, Location, ReadTime, Spaces, Stored, is_listed, malformed};
@@ -59,6 +59,25 @@ pub(crate) fn scan_location(
         time_of,
         asked,
     )
+}
+
+/// Like [`scan_location`], at the cross-shard coordinator. The shards leave out most keys that do not match the
+/// pattern. Those do not count towards the limit, so a page may cover more keys than it would in a shard.
+pub(crate) fn scan_fetched(
+    view: &dyn View,
+    location: Location,
+    time_of: impl Fn(&[u8]) -> ReadTime,
+    asked: &ScanIn,
+) -> Result<Answer, EngineError> {
+    let hint = ScanHint {
+        pairs: asked.limit.saturating_add(1),
+        filter: asked.pattern.as_deref(),
+    };
+    let rows = match location.scan_range(asked.from, asked.end_slot) {
+        (start, end) if start < end => view.scan_hinted(&start, &end, hint),
+        _ => Box::new(iter::empty()),
+    };
+    page_of(view, rows, location, time_of, asked)
 }
 
 fn rows_of(view: &dyn View, location: Location, from: ScanPosition, end_slot: u16) -> Pairs<'_> {

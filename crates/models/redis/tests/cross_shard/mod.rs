@@ -1,8 +1,9 @@
-//! Cross-shard transactions, run as their coordinator runs them. They declare no keys, so every row is fetched after a
+//! Cross-shard transactions, run as their coordinator runs them. Most declare no keys, so every row is fetched after a
 //! read has missed it.
 
 mod generator;
 mod large;
+mod passes;
 mod shards;
 
 use bytes::Bytes;

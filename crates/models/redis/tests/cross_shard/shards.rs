@@ -16,6 +16,7 @@ use quorate_request::{Address, Span};
 use quorate_storage::ShardId;
 use quorate_storage::engine::{Engine, ModelDisk, ModelEngine};
 
+use super::passes::PROGRAMS;
 use crate::redis::line;
 
 /// Small, so that answers are often cut short.
@@ -23,8 +24,9 @@ const ANSWER_BYTES_MAX: usize = 32 << 10;
 
 const INJECTED_PANIC: &str = "the script has called `panic`";
 
-/// Stands in for Lua. A script with arguments is one of [`script_of`](super::script_of). A script without any reads the keys `n0`,
-/// `n1` and so on up to the first one that is absent, and replies with their number.
+/// Stands in for Lua. A script with arguments is one of [`script_of`](super::script_of), or of
+/// [`PROGRAMS`](super::passes::PROGRAMS). A script without any reads the keys `n0`, `n1` and so on up to the first one that is
+/// absent, and replies with their number.
 #[derive(Default)]
 struct Scripts {
     calls: usize,
@@ -59,6 +61,17 @@ impl Runner for Scripts {
         _source: &[u8],
         shard: &mut Shard<'_, '_>,
     ) -> Result<Reply, Vec<u8>> {
+        if let [name, args @ ..] = call.args
+            && let Some((_, program)) = PROGRAMS.iter().find(|(known, _)| name == known)
+        {
+            let mut call = |text: &str| {
+                self.calls += 1;
+                shard.call(line(text)).map(|reply| reply.tokens().collect())
+            };
+            let args = Vec::from_iter(args.iter().map(|arg| std::str::from_utf8(arg).unwrap()));
+            let count = program(&mut call, &args).ok_or("failed")?;
+            return Ok(Reply::of(|reply| reply.length(count as u64)));
+        }
         if let [times, listed @ ..] = call.args {
             return Ok(self.run_listed(times, listed, shard).ok_or("cut off")?);
         }
@@ -95,6 +108,13 @@ fn with_setting<T>(spaces: Spaces, now_ms: u64, work: impl FnOnce(Setting<'_>) -
         cluster_version: CLUSTER_VERSION_MAX,
         receivers: &|_, _| 0,
     })
+}
+
+fn reply_in(outcome: &Outcome) -> Reply {
+    match outcome {
+        Outcome::Done(Answer::Reply(reply)) => reply.clone(),
+        other => panic!("{other:?}"),
+    }
 }
 
 pub(super) struct Part {
@@ -166,7 +186,8 @@ impl Part {
         )
     }
 
-    fn fetch(&self, needs: &[Need], draft: &mut BatchExecutor, wall_ms: u64) {
+    /// Returns the number of rows in the answer.
+    fn fetch(&self, needs: &[Need], draft: &mut BatchExecutor, wall_ms: u64) -> usize {
         let (at, batch, lock_token) = self.names();
         let mut hold = LockSlots::new(at, batch, None);
         for need in needs.iter().filter(|need| self.slots.contains(&need.slot())) {
@@ -188,6 +209,7 @@ impl Part {
             watched: Vec::new(),
             view: None,
         };
+        let rows = held.rows.len() + held.ranges.iter().map(|range| range.rows.len()).sum::<usize>();
         if hold.is_whole || !hold.slots.is_empty() {
             let clock = ClockReading {
                 wall_ms,
@@ -198,6 +220,7 @@ impl Part {
                 .fetched
                 .add((!hold.is_whole).then_some(&hold.slots), held, clock);
         }
+        rows
     }
 
     fn commit(&mut self, draft: &BatchExecutor) {
@@ -222,6 +245,9 @@ pub(super) struct Shards {
     pub(super) cluster_version: u16,
     /// How many passes the last batch needed.
     pub(super) passes: usize,
+    /// How many round trips it made to fetch rows.
+    pub(super) trips: usize,
+    pub(super) fetched_rows: usize,
     pub(super) fetched_bytes: usize,
     /// The commands that scripts have called, in all passes.
     pub(super) calls: usize,
@@ -243,6 +269,8 @@ impl Shards {
             now_ms: 1_700_000_000_000,
             cluster_version: CLUSTER_VERSION_MAX,
             passes: 0,
+            trips: 0,
+            fetched_rows: 0,
             fetched_bytes: 0,
             calls: 0,
             panics: 0,
@@ -255,22 +283,40 @@ impl Shards {
             .iter()
             .map(|run| Arc::new(Transaction::new(CrossShard::of(0, 0, run.clone()).work, None)));
         let (all, mut replies) = (Vec::from_iter(all), Vec::new());
-        (self.passes, self.fetched_bytes, self.calls) = (0, 0, 0);
+        self.reset_counts();
         while replies.len() < all.len() {
             let draft = self.draft(&all[replies.len()..]);
             self.parts.iter_mut().for_each(|part| part.commit(&draft));
             self.fetched_bytes += draft.fetched.bytes();
-            replies.extend(draft.outcomes().map(|outcome| match outcome {
-                Outcome::Done(Answer::Reply(reply)) => reply.clone(),
-                other => panic!("{other:?}"),
-            }));
+            replies.extend(draft.outcomes().map(reply_in));
         }
         replies
     }
 
+    /// Runs a transaction without committing it.
+    pub(super) fn try_run(&mut self, run: Run) -> Reply {
+        self.reset_counts();
+        let transaction = Transaction::new(CrossShard::of(0, 0, run).work, None);
+        let draft = self.draft(&[Arc::new(transaction)]);
+        reply_in(draft.outcomes().next().unwrap())
+    }
+
+    fn reset_counts(&mut self) {
+        (self.passes, self.trips, self.calls) = (0, 0, 0);
+        (self.fetched_rows, self.fetched_bytes) = (0, 0);
+    }
+
     fn draft(&mut self, transactions: &[Arc<Transaction>]) -> BatchExecutor {
         let mut draft = BatchExecutor::default();
+        let mut needs = Vec::from_iter(transactions.iter().flat_map(|transaction| transaction.needs()));
         loop {
+            while !needs.is_empty() {
+                self.trips += 1;
+                for part in &self.parts {
+                    self.fetched_rows += part.fetch(&needs, &mut draft, self.now_ms);
+                }
+                needs.retain_mut(|need| draft.fetched.lacks(need));
+            }
             self.passes += 1;
             let left = &transactions[draft.count()..];
             assert!(self.passes < 300, "no end: {:?}", left[0]);
@@ -284,7 +330,7 @@ impl Shards {
                 setting.cluster_version = self.cluster_version;
                 draft.pass(left, setting, &Signals::default(), &mut scripts)
             };
-            let mut needs = with_setting(Space(0).into(), self.now_ms, pass).concat();
+            needs = with_setting(Space(0).into(), self.now_ms, pass).concat();
             self.calls += scripts.calls;
             for panic in draft.panics.drain(..) {
                 assert_eq!(panic.reason, INJECTED_PANIC, "a pass has panicked");
@@ -292,12 +338,6 @@ impl Shards {
             }
             if needs.is_empty() {
                 return draft;
-            }
-            while !needs.is_empty() {
-                self.parts
-                    .iter()
-                    .for_each(|part| part.fetch(&needs, &mut draft, self.now_ms));
-                needs.retain_mut(|need| draft.fetched.lacks(need));
             }
         }
     }

@@ -123,6 +123,15 @@ pub struct Counted<'a> {
     pub version: [u64; 2],
 }
 
+/// What the caller of [`View::scan_hinted`] is going to use.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ScanHint<'a> {
+    /// How many pairs it reads, if there are so many.
+    pub pairs: u32,
+    /// Describes the pairs that it needs. A view that understands the filter may leave the others out.
+    pub filter: Option<&'a [u8]>,
+}
+
 /// Read access to an engine, to a snapshot, or to uncommitted changes on top of either.
 pub trait View {
     /// If this view overlays uncommitted changes on another view, returns both.
@@ -139,6 +148,10 @@ pub trait View {
     fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_>;
     /// Keys of `[start, end)` in descending order.
     fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_>;
+    /// Like [`View::scan`], with a hint for a view that fetches its pairs from other stores.
+    fn scan_hinted(&self, start: &[u8], end: &[u8], _hint: ScanHint<'_>) -> Pairs<'_> {
+        self.scan(start, end)
+    }
     /// Like [`View::get`], but returns [`EngineError::would_block`] instead of reading from disk.
     fn try_get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.get(key)

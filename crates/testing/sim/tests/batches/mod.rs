@@ -30,6 +30,7 @@ mod holds;
 mod links;
 mod messages;
 mod panics;
+mod passes;
 mod progress;
 mod quiet;
 mod stage;
@@ -46,6 +47,7 @@ pub(crate) fn all() -> Vec<fn(u64) -> Played> {
         links::SCENES,
         panics::SCENES,
         clocks::SCENES,
+        passes::SCENES,
         trips::SCENES,
         gathered::SCENES,
     ]

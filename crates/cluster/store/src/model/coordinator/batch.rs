@@ -2,15 +2,15 @@
 //!
 //! A script's keys are not all known in advance. So the batch alternates between locking slots, which also fetches
 //! their rows, and a *pass*, which executes its transactions on the rows fetched so far. Once no transaction misses a
-//! row, the batch commits in two phases. Transactions that need too many passes or too much data are moved to a later
-//! batch, or refused.
+//! row, the batch commits in two phases. A transaction that needs many round trips gets batches of its own, each for a
+//! time slice. One that needs too much data is refused.
 //!
 //! Codes such as O4 name rules in `docs/internals/rules.md`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use quorate_model_redis::cross_shard::{BatchExecutor, ClockReading, LocalTime, Signals};
+use quorate_model_redis::cross_shard::{BatchExecutor, ClockReading, LocalTime, RecentKeys, Signals};
 use quorate_proto::{Answer, BatchId, CommandError, LockedSlots, Outcome, TimedLockedSlots, Work};
 
 use super::decisions::Decisions;
@@ -22,14 +22,17 @@ use super::read_ahead::ReadAhead;
 use crate::api::{ClientOutcome, Refusal};
 use crate::time::Times;
 
-/// After this many passes, the transactions that have completed commit without waiting for the others.
+/// After this many passes, or fetches that follow the first pass, the transactions that have completed commit
+/// without waiting for the others.
 const SHARED_PASSES_MAX: u32 = 8;
+/// So they do after two passes and this time.
+const SHARED_US_MAX: u64 = 500_000;
+
+/// A pass is stopped this many ticks after its first miss, even if it keeps finding others.
+const MISSING_TICKS_MAX: u32 = 10;
 
 /// A batch that has run for this long keeps only the transactions that its last pass reached.
 const RUNNING_US_MAX: u64 = 40_000;
-
-const PASSES_MAX: u32 = 1024;
-const TOO_MANY_PASSES: &str = "ERR the transaction over slots has more than 1024 reads that each depend on the one before; it has changed nothing";
 
 const FETCHED_BYTES_MAX: usize = 256 << 20;
 /// Tree pages have a separate limit, because each member of a sorted set is fetched with its whole leaf.
@@ -60,6 +63,8 @@ pub(super) struct Batch {
     /// When the outstanding `LockSlots` requests were sent. No others are sent until all are answered.
     asked_us: u64,
     passes: u32,
+    /// How often rows were asked for after the first pass.
+    fetches: u32,
     /// Whether the batch will still admit the transactions that arrive while it waits for its first locks.
     is_open: bool,
     is_killed: bool,
@@ -70,8 +75,10 @@ enum Phase {
     Locking,
     Running {
         signals: Signals,
-        /// Whether the pass had already missed a row at the last tick.
-        had_missed: bool,
+        /// How many misses the pass had at the last tick.
+        misses: usize,
+        /// The ticks since its first miss.
+        missing_ticks: u32,
     },
     /// Prepare and Release are sent. Holds one slot of each written shard.
     Voting(Vec<u16>),
@@ -85,6 +92,8 @@ pub(super) enum End {
     Committed,
     /// Aborted without a failure. The remaining transactions run in another batch.
     Dropped,
+    /// Aborted because the time slice of its only transaction has ended.
+    Preempted,
     /// A shard refused a lock or voted no, or Raft refused the decision.
     Refused,
     /// The shard with this slot did not answer in time.
@@ -102,6 +111,7 @@ impl Batch {
             began_us: None,
             asked_us: now_us,
             passes: 0,
+            fetches: 0,
             is_open: true,
             is_killed: false,
             failure: None,
@@ -136,6 +146,7 @@ impl Batch {
                 _ if self.has_lost_members() => return Some(End::Dropped),
                 Phase::Running { .. } => return None,
                 _ if !self.participants.have_answered() => return None,
+                _ if self.is_in_commit_wait(env.times.mono_us) => return None,
                 Phase::Locking => self.go_on(env, queue, ahead, out),
                 Phase::Voting(written) if written.is_empty() => return Some(End::Committed),
                 Phase::Voting(written) => {
@@ -146,6 +157,15 @@ impl Batch {
                 }
             }
         }
+    }
+
+    /// Whether the batch must wait for a leader's clock to reach its time (T5). The next tick ends the wait.
+    ///
+    /// The votes need not wait: a shard in which a key was found expired is written, and so stays locked until the
+    /// decision. Only a listing hides expired keys of a shard that it releases.
+    fn is_in_commit_wait(&self, now_us: u64) -> bool {
+        now_us < self.executor.times_reached_us()
+            && (matches!(self.phase, Phase::Voting(_)) || self.executor.has_listed_keys())
     }
 
     /// Whether no client waits for the batch, or it contains the effects of a transaction that has already timed out.
@@ -172,8 +192,7 @@ impl Batch {
         }
         let (all, pages) = (self.executor.fetched.bytes(), self.executor.fetched.page_bytes());
         let is_too_large = all - pages > FETCHED_BYTES_MAX || pages > FETCHED_PAGE_BYTES_MAX;
-        let is_long = self.passes >= SHARED_PASSES_MAX;
-        if self.executor.refusal.is_none() && (is_long || is_too_large) {
+        if self.executor.refusal.is_none() && (self.is_long(env.times.mono_us) || is_too_large) {
             let next = &mut self.members[ran];
             if ran > 0 || is_too_large && !std::mem::replace(&mut next.is_alone, true) {
                 return self.cut(ran, queue);
@@ -181,13 +200,16 @@ impl Batch {
             self.cut(1, queue);
             if is_too_large {
                 self.refuse_next(READS_TOO_MUCH);
-            } else if self.passes >= PASSES_MAX {
-                self.refuse_next(TOO_MANY_PASSES);
+            } else if self.has_run_for(self.members[0].time_slice_us(), env.times.mono_us) {
+                // C14: others may be waiting for the coordinator, or for the locked slots.
+                self.members[0].preempt(&self.executor.fetched);
+                return self.fail(End::Preempted);
             }
         }
         self.asked_us = env.times.mono_us;
         self.fetch(env, queue, ahead, out);
         if !self.participants.have_answered() {
+            self.fetches += u32::from(self.passes > 0);
             return;
         }
         if let Some(need) = self.members[ran].needs.first() {
@@ -199,6 +221,11 @@ impl Batch {
         } else {
             self.begin_pass(env, out);
         }
+    }
+
+    fn is_long(&self, now_us: u64) -> bool {
+        self.passes.max(self.fetches) >= SHARED_PASSES_MAX
+            || self.passes > 1 && self.has_run_for(SHARED_US_MAX, now_us)
     }
 
     /// Keeps the first `kept` transactions and returns the rest to the queue.
@@ -236,7 +263,7 @@ impl Batch {
         let keys: usize = self
             .members
             .iter()
-            .map(|member| member.transaction.work().keys().count())
+            .map(|member| member.transaction.work().keys().count() + member.resumes_with.len())
             .sum();
         let first_ms = (env.election_us / 2_000) as u32 + (keys / KEYS_PER_MS).min(KEYS_MS_MAX) as u32;
         first_ms.max(1) << failures.unwrap_or(0).min(DOUBLINGS_MAX)
@@ -253,7 +280,26 @@ impl Batch {
                 .ask_for_clocks(&unconfirmed, lock_timeout_ms, out);
         }
         self.began_us.get_or_insert(mono_us);
-        let (signals, left) = (Signals::default(), &self.members[self.executor.count()..]);
+        self.passes += 1;
+        self.run_pass(Signals::default(), env, out);
+    }
+
+    /// Begins the batch with a pass on old values, which predicts the rows that its transactions will read.
+    pub(super) fn begin_reconnaissance(
+        &mut self,
+        recent: Arc<RecentKeys>,
+        env: &Environment<'_>,
+        out: &mut Outbox,
+    ) {
+        self.executor.recent = Some(recent);
+        // Nothing of this pass counts, so it is stopped as soon as one that has missed a row.
+        let signals = Signals::default();
+        signals.misses.store(1, Ordering::Relaxed);
+        self.run_pass(signals, env, out);
+    }
+
+    fn run_pass(&mut self, signals: Signals, env: &Environment<'_>, out: &mut Outbox) {
+        let left = &self.members[self.executor.count()..];
         out.output.passes.push(Pass {
             batch: self.id,
             transactions: left
@@ -261,16 +307,16 @@ impl Batch {
                 .map(|member| Arc::clone(&member.transaction))
                 .collect(),
             executor: std::mem::take(&mut self.executor),
-            wall_ms,
+            wall_ms: env.times.wall_ms,
             key_events: env.pubsub.key_events(),
             audience: Arc::clone(env.pubsub.audience()),
             cluster_version: env.cluster_version,
             signals: signals.clone(),
         });
-        self.passes += 1;
         self.phase = Phase::Running {
             signals,
-            had_missed: false,
+            misses: 0,
+            missing_ticks: 0,
         };
     }
 
@@ -285,11 +331,11 @@ impl Batch {
         if self.executor.is_full || self.is_killed || self.has_run_for(RUNNING_US_MAX, now_us) {
             self.cut(ran + passed.missed.len(), queue);
         }
-        let needs = std::iter::repeat_n(Vec::new(), ran).chain(passed.missed);
-        self.members
-            .iter_mut()
-            .zip(needs)
-            .for_each(|(member, needs)| member.needs = needs);
+        let (completed, others) = self.members.split_at_mut(ran);
+        completed.iter_mut().for_each(|member| member.needs.clear());
+        for (member, needs) in others.iter_mut().zip(passed.missed) {
+            member.add_needs(needs);
+        }
         // The killed script's run may have been discarded, so it is refused explicitly.
         if std::mem::take(&mut self.is_killed) {
             self.kill_next();
@@ -387,11 +433,19 @@ impl Batch {
         if self.is_deciding() {
             return;
         }
-        // A script that missed a row runs on a guessed value, and may loop for ever on it.
-        if let Phase::Running { signals, had_missed } = &mut self.phase
-            && std::mem::replace(had_missed, signals.has_missed.load(Ordering::Relaxed))
+        // A script that missed a row runs on a guessed value, and may loop for ever on it. So the pass goes on only
+        // while it finds further misses.
+        if let Phase::Running {
+            signals,
+            misses,
+            missing_ticks,
+        } = &mut self.phase
+            && let found @ 1.. = signals.misses.load(Ordering::Relaxed)
         {
-            self.stop_pass();
+            *missing_ticks += 1;
+            if std::mem::replace(misses, found) == found || *missing_ticks >= MISSING_TICKS_MAX {
+                self.stop_pass();
+            }
         }
         self.participants.tick(env.times.mono_us, out);
     }

@@ -21,7 +21,8 @@
 //! | --- | --- |
 //! | `queue` | waiting transactions, and unresponsive shards |
 //! | `batch` | the steps of a batch, and its limits |
-//! | `participants`, `read_ahead` | the requests to a batch's shards |
+//! | `participants` | the requests to a batch's shards |
+//! | `read_ahead` | what earlier batches tell about the reads of the next one |
 //! | `pass` | one execution of the transactions, on a script thread |
 //! | `decisions` | the replicated commit decisions, and their deletion |
 //! | `io` | inputs from the store, and outputs to it |
@@ -234,12 +235,16 @@ impl Coordinator {
             term,
             number: self.batches,
         };
-        Some(Batch::new(id, members, env.times.mono_us))
+        let mut batch = Batch::new(id, members, env.times.mono_us);
+        if let Some(recent) = self.ahead.keys_to_predict(&batch.members) {
+            batch.begin_reconnaissance(recent, env, &mut self.out);
+        }
+        Some(batch)
     }
 
     fn end(&mut self, env: &Environment<'_>, batch: Batch, end: End) {
         if end == End::Committed {
-            self.ahead.learn(&batch.executor);
+            self.ahead.learn(&batch.members, &batch.executor);
             return batch.reply(&mut self.out);
         }
         if let End::Unresponsive(slot) = end {
@@ -249,11 +254,17 @@ impl Coordinator {
                 .or_insert(Some(slot));
         }
         let mut members = batch.abort(&mut self.out);
-        for member in members.iter_mut().filter(|_| end != End::Dropped) {
+        for member in members
+            .iter_mut()
+            .filter(|_| ![End::Dropped, End::Preempted].contains(&end))
+        {
             member.failures += 1;
             self.is_paused |= member.failures > 1;
         }
         self.queue.put_back(members);
+        if end == End::Preempted {
+            self.queue.defer_preempted();
+        }
     }
 
     /// Takes the requests, proposals, passes and answers that the store must carry out.

@@ -1,7 +1,8 @@
 //! The transactions that wait for a batch, and the choice of those that enter the next one.
 //!
 //! A transaction that needs an unresponsive shard is set aside until that shard answers a probe, so that it does not
-//! stall the others. Later transactions of the same connection wait with it, to keep their order.
+//! stall the others. Later transactions of the same connection wait with it, to keep their order. So they do behind
+//! one that was *preempted*: it has needed so many round trips that its batch was dropped to let others run.
 //!
 //! Codes such as C10 name rules in `docs/internals/rules.md`.
 
@@ -9,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-use quorate_model_redis::cross_shard::{Need, Transaction};
+use quorate_model_redis::cross_shard::{Fetched, Need, Transaction};
 use quorate_proto::{CrossShard, ForwardBody, Outcome, Query, Session, Work};
 use quorate_storage::{ShardId, StoreId};
 
@@ -21,6 +22,9 @@ use crate::pending::waiting::{Interruption, Progress, Timeouts};
 /// exactly-once sessions.
 const MEMBERS_MAX: usize = 256;
 const NEEDS_MAX: usize = 2048;
+
+/// A transaction's first time slice, its second and all later ones are its whole time divided by these numbers.
+const SLICE_SHARES: [u64; 3] = [32, 8, 3];
 
 /// A transaction in the queue or in a batch, with the client that waits for it.
 pub(crate) struct Member {
@@ -35,6 +39,12 @@ pub(crate) struct Member {
     bytes_max: Option<u32>,
     /// The rows that the batch must still fetch for this transaction.
     pub(super) needs: Vec<Need>,
+    /// Whether a pass has found that it reads more than its declared keys.
+    pub(super) reads_undeclared: bool,
+    /// What the transaction had fetched or missed when its last time slice ended.
+    pub(super) resumes_with: Vec<Need>,
+    /// How many of its time slices have ended.
+    preemptions: usize,
     /// How many batches with this transaction have failed.
     pub(super) failures: u32,
     /// The unresponsive shard for which the transaction was set aside.
@@ -67,6 +77,9 @@ impl Member {
             deadline_us,
             bytes_max,
             needs: Vec::new(),
+            reads_undeclared: false,
+            resumes_with: Vec::new(),
+            preemptions: 0,
             failures: 0,
             waits_for: None,
             has_panicked: false,
@@ -85,22 +98,46 @@ impl Member {
             .extend(self.waiter.take().map(|waiter| (waiter, outcome)));
     }
 
+    /// Adds the needs that a pass has found.
+    pub(super) fn add_needs(&mut self, found: Vec<Need>) {
+        let is_undeclared = |need: &Need| !matches!(need, Need::Slot(_)) && !self.needs.contains(need);
+        self.reads_undeclared = self.reads_undeclared || found.iter().any(is_undeclared);
+        self.needs.extend(found);
+    }
+
     /// Splits needs that span several shards at the shard borders, so that all shards are asked in parallel.
     pub(super) fn divide_needs(&mut self, env: &Environment<'_>) {
-        let is_wide = |need: &mut Need| matches!(need, Need::Shards(_));
-        for need in Vec::from_iter(self.needs.extract_if(.., is_wide)) {
-            let Need::Shards(Range { mut start, end }) = need else {
-                continue;
+        let mut parts = Vec::new();
+        self.needs.retain(|need| {
+            let Some(Range { mut start, end }) = need.parallel_slots() else {
+                return true;
             };
             while start < end {
                 let shard = (env.shard_of)(start);
                 let border = (start..end)
                     .find(|slot| (env.shard_of)(*slot) != shard)
                     .unwrap_or(end);
-                self.needs.push(Need::Shards(start..border));
+                parts.push(need.part_in(start..border));
                 start = border;
             }
-        }
+            false
+        });
+        self.needs.append(&mut parts);
+    }
+
+    /// How long a batch may run for this transaction alone before it makes way for others. The slices grow, so that it
+    /// gets through even if its keys change between them.
+    pub(super) fn time_slice_us(&self) -> u64 {
+        let share = SLICE_SHARES[self.preemptions.min(SLICE_SHARES.len() - 1)];
+        self.deadline_us.saturating_sub(self.since_us) / share
+    }
+
+    /// Prepares the transaction to continue in a later batch, which begins by fetching what this one has.
+    pub(super) fn preempt(&mut self, fetched: &Fetched) {
+        self.resumes_with = fetched.needs_to_repeat();
+        self.resumes_with.append(&mut self.needs);
+        self.preemptions += 1;
+        self.is_alone = true;
     }
 
     pub(super) fn is_answered(&self) -> bool {
@@ -171,6 +208,7 @@ impl Queue {
             .is_some_and(|shard| self.is_unresponsive(env, shard))
         {
             member.needs = member.transaction.needs();
+            member.needs.extend_from_slice(&member.resumes_with);
             member.divide_needs(env);
             let mut shards = Vec::from_iter(member.needs.iter().map(|need| (env.shard_of)(need.slot())));
             shards.dedup();
@@ -184,6 +222,20 @@ impl Queue {
             member.needs = Vec::new();
             self.waiting.push_front(member);
         }
+    }
+
+    /// Moves the preempted transactions behind all others, together with the later ones of their connections. So no
+    /// other transaction waits for more than one time slice.
+    pub(super) fn defer_preempted(&mut self) {
+        let mut origins = BTreeSet::new();
+        let (deferred, others): (VecDeque<_>, _) = self.waiting.drain(..).partition(|member| {
+            if member.preemptions > 0 {
+                origins.insert(member.origin);
+            }
+            origins.contains(&member.origin)
+        });
+        self.waiting = others;
+        self.waiting.extend(deferred);
     }
 
     /// Refuses the transactions whose shard has had no leader for too long, and probes the unresponsive shards.

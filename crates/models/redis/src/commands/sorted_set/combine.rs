@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
+use quorate_storage::engine::EngineError;
 
 use super::range::put;
 use super::{Args, Done, Failure, Function, Scored, SortedSet, Stop, commands, number};
 use crate::collections::{Members, Ordered, Set};
 use crate::commands::Words;
+use crate::keys::misses::{is_in_all, try_each};
 use crate::keys::{Class, Keys, absent_if_missed};
 use crate::layout::{Kind, slot_of};
 use crate::txn::Order;
@@ -167,10 +169,10 @@ impl Source {
     }
 
     /// The weighted score of a member.
-    fn get(&self, keys: &Keys<'_, '_>, member: &[u8]) -> Result<Option<f64>, Stop> {
+    fn get(&self, keys: &Keys<'_, '_>, member: &[u8]) -> Result<Option<f64>, EngineError> {
         let score = match &self.set {
-            Input::Plain(members) => absent_if_missed(members.get(keys, member))?.map(|_| 1.0),
-            Input::Sorted(set) => absent_if_missed(set.score(keys, member))?,
+            Input::Plain(members) => members.get(keys, member)?.map(|_| 1.0),
+            Input::Sorted(set) => set.score(keys, member)?,
         };
         Ok(score.map(|score| self.weigh(score)))
     }
@@ -273,7 +275,7 @@ fn combine(keys: &Keys<'_, '_>, params: &Params, how: How) -> Result<Vec<Scored>
 
 fn unite(keys: &Keys<'_, '_>, params: &Params) -> Result<Vec<Scored>, Stop> {
     let mut found: BTreeMap<Bytes, f64> = BTreeMap::new();
-    for source in &params.sources {
+    try_each(&params.sources, |source| {
         for member in source.iter(keys)? {
             let (member, score) = member?;
             found
@@ -281,7 +283,8 @@ fn unite(keys: &Keys<'_, '_>, params: &Params) -> Result<Vec<Scored>, Stop> {
                 .and_modify(|sum| *sum = params.aggregate.of(*sum, score))
                 .or_insert(score);
         }
-    }
+        Ok(())
+    })?;
     Ok(Vec::from_iter(found))
 }
 
@@ -292,16 +295,19 @@ fn intersect(keys: &Keys<'_, '_>, params: &Params) -> Result<Vec<Scored>, Stop> 
     let Some((smallest, driver)) = sources.clone().min_by_key(|(_, source)| source.len()) else {
         return Ok(found);
     };
-    'members: for member in driver.iter(keys)? {
+    for member in driver.iter(keys)? {
         let ((member, known), mut sum) = (member?, None);
-        for (at, source) in sources.clone() {
+        let is_common = is_in_all(sources.clone(), |(at, source)| {
             let score = if at == smallest {
                 Some(known)
             } else {
                 source.get(keys, &member)?
             };
-            let Some(score) = score else { continue 'members };
-            sum = Some(sum.map_or(score, |sum| params.aggregate.of(sum, score)));
+            sum = score.map(|score| sum.map_or(score, |sum| params.aggregate.of(sum, score)));
+            Ok(sum.is_some())
+        })?;
+        if !is_common {
+            continue;
         }
         found.extend(sum.map(|sum| (member, sum)));
         if found.len() as u64 == params.limit {
@@ -317,19 +323,20 @@ fn subtract(keys: &Keys<'_, '_>, params: &Params) -> Result<Vec<Scored>, Stop> {
         return Ok(Vec::new());
     };
     let mut left: BTreeMap<Bytes, f64> = first.iter(keys)?.collect::<Result<_, _>>()?;
-    for source in others {
+    try_each(others, |source| {
         if source.len() <= left.len() as u64 {
             for member in source.iter(keys)? {
                 left.remove(&member?.0);
             }
         } else {
             for (member, score) in std::mem::take(&mut left) {
-                if source.get(keys, &member)?.is_none() {
+                if absent_if_missed(source.get(keys, &member))?.is_none() {
                     left.insert(member, score);
                 }
             }
         }
-    }
+        Ok(())
+    })?;
     Ok(Vec::from_iter(left))
 }
 

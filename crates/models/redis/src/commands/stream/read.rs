@@ -1,6 +1,8 @@
 //! XREAD and XREADGROUP. They never block here: the server runs them again when one of their keys has
 //! changed. So a read that finds nothing must not take anything; at most it records that its consumer was seen.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
 
@@ -12,6 +14,7 @@ use crate::collections::stream::{Consumer, Group, Id, Stream};
 use crate::commands::corrected::{self, Revision};
 use crate::commands::limits::check_reply;
 use crate::commands::{Args, Done, Failure, Function, Stop, Words, commands};
+use crate::keys::misses::try_each;
 use crate::keys::{Keys, absent_if_missed};
 use crate::text::integer;
 use crate::txn::Order;
@@ -380,17 +383,21 @@ fn start_of_news(stream: &Stream, after: Id) -> Option<Id> {
 fn read(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let params = Params::parse(args, args.is(0, "xreadgroup"), keys.follows_redis_8())?;
     let (names, ids) = args.from(params.read.first_key).split_at(params.read.keys);
-    let positions = names
-        .iter()
-        .zip(ids)
-        .map(|(key, id)| params.position(keys, key, id));
-    let positions: Vec<Id> = positions.collect::<Result<_, _>>()?;
+    let mut positions = Vec::new();
+    try_each(names.iter().zip(ids), |(key, id)| {
+        params.position(keys, key, id).map(|after| positions.push(after))
+    })?;
     let written = reply.len();
     let (streams, mut count) = (reply.open_keyed(), 0);
-    for (key, after) in names.iter().zip(positions) {
-        count += usize::from(params.serve(keys, key, after, reply)?);
-        check_reply(reply.len())?;
-    }
+    // A missed element leaves its stream half changed, so a key that is named twice is not served again.
+    let mut failed = BTreeSet::new();
+    try_each(names.iter().zip(positions), |(key, after)| {
+        if !failed.contains(key) {
+            let served = params.serve(keys, key, after, reply);
+            count += usize::from(served.inspect_err(|_| _ = failed.insert(key))?);
+        }
+        Ok(check_reply(reply.len())?)
+    })?;
     reply.close(streams, count);
     if count == 0 {
         reply.truncate(written);

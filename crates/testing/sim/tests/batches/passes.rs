@@ -1,0 +1,129 @@
+//! Scripted tests of the round trips that cross-shard transactions take, and of those that take very many (C14).
+
+use quorate_sim::script::BatchStep::LockSlots;
+use quorate_sim::script::{MILLISECOND, Verdict};
+use quorate_sim::{Setup, Violation};
+
+use super::Played;
+use super::stage::{A, B, COORDINATOR, INCREMENT, Stage, asks, expect};
+
+scenes! {
+    a_transaction_takes_no_trip_to_confirm_clocks
+    a_key_does_not_expire_before_the_clock_of_its_leader
+    the_undeclared_keys_of_a_known_script_take_no_trip
+    a_wrong_prediction_changes_no_result
+    a_long_chain_lets_others_pass
+    a_chain_that_changes_between_its_time_slices_is_read_again
+}
+
+/// Takes an id from the counter `a`, stores it in `b`, and counts the calls in a key that is named after it.
+const ADD_JOB: &str = "eval local~id=redis.call('incr','a')redis.call('set','b',id)return~id*10+redis.call('incr','job:'..id) 2 a b";
+
+/// Follows the keys from `link:0` on, and replies with the name of the last one.
+const FOLLOW: &str =
+    "eval local~k='0'while~1~do~local~n=redis.call('get','link:'..k)if~not~n~then~return~k~end~k=n~end 2 a b";
+const LINKS: u64 = 150;
+
+/// One trip for the locks, two for Prepare, one for Decide, and one to reach the coordinator from another node.
+fn a_transaction_takes_no_trip_to_confirm_clocks(seed: u64) -> Played {
+    let mut stage = Stage::steady(Setup::new(3), seed)?;
+    stage.world.set_clocks_right();
+    for (node, trips) in [(A, "5"), (COORDINATOR, "4")] {
+        let ((), taken) = stage.count_trips(|stage| stage.check(node, "mset a 1 b 1", "OK"))?;
+        expect(&taken.to_string(), trips)?;
+    }
+    stage.end()
+}
+
+/// The first answer is so slow that it cannot show the coordinator's clock to be ahead, and the votes are quick. So the
+/// batch takes the coordinator's time, by which `b` has expired, and must wait until its leader agrees within 10 ms.
+fn a_key_does_not_expire_before_the_clock_of_its_leader(seed: u64) -> Played {
+    let mut stage = Stage::steady(Setup::new(3), seed)?;
+    stage.world.set_clocks_right();
+    stage.world.jump_wall_clock(COORDINATOR, 55);
+    stage.pass(200)?;
+    for (transaction, reply) in [
+        ("multi; get a; get b; exec", "[nil nil]"),
+        ("multi; get f; dbsize; exec", "[nil 0]"),
+    ] {
+        let expires_us = stage.world.now_us() + 200 * MILLISECOND;
+        stage.check(B, "set b 1 px 200", "OK")?;
+        let hold = stage.detain(|passing| asks(passing, LockSlots));
+        let sent = stage.send(COORDINATOR, transaction);
+        stage
+            .world
+            .run_for(expires_us - 40 * MILLISECOND - stage.world.now_us())?;
+        stage.deliver(hold);
+        expect(&stage.reply(sent)?, reply)?;
+        let early_ms = expires_us.saturating_sub(stage.world.now_us()) / MILLISECOND;
+        expect(&format!("{} ms early", early_ms.saturating_sub(12)), "0 ms early")?;
+    }
+    stage.end()
+}
+
+fn the_undeclared_keys_of_a_known_script_take_no_trip(seed: u64) -> Played {
+    let mut stage = Stage::steady(Setup::new(3), seed)?;
+    stage.world.set_clocks_right();
+    stage.check(COORDINATOR, ADD_JOB, "11")?;
+    let mut trips = Vec::new();
+    for reply in ["21", "31", "41", "51"] {
+        trips.push(stage.count_trips(|stage| stage.check(COORDINATOR, ADD_JOB, reply))?.1);
+    }
+    expect(&format!("{trips:?}"), "[4, 4, 4, 4]")?;
+    stage.end()
+}
+
+/// The coordinator does not see the writes of single keys, so its values are stale.
+fn a_wrong_prediction_changes_no_result(seed: u64) -> Played {
+    let mut stage = Stage::new(seed)?;
+    stage.check(A, ADD_JOB, "11")?;
+    for (write, reply) in [("set a 7", "81"), ("set job:9 5", "96"), ("del a", "12")] {
+        stage.ask(B, write)?;
+        stage.check(A, ADD_JOB, reply)?;
+    }
+    stage.check(A, "mget a b job:2", "[1 1 nil]")?;
+    stage.end()
+}
+
+/// A cluster in which [`FOLLOW`] takes about a second.
+fn stage_with_chain(seed: u64) -> Result<Stage, Violation> {
+    let mut setup = Setup::new(3);
+    setup
+        .plan
+        .transactions
+        .get_or_insert_default()
+        .limits
+        .request_timeout_ms = 5_000;
+    let mut stage = Stage::steady(setup, seed)?;
+    let links = String::from_iter((0..LINKS).map(|at| format!(" link:{at} {}", at + 1)));
+    stage.check(A, &format!("mset{links}"), "OK")?;
+    stage.world.filter(|_| Verdict::Delay(3 * MILLISECOND));
+    Ok(stage)
+}
+
+/// Another transaction, and a write of a locked key, end while the chain is still under way. A later transaction of the
+/// chain's own connection does not.
+fn a_long_chain_lets_others_pass(seed: u64) -> Played {
+    let mut stage = stage_with_chain(seed)?;
+    let chain = stage.send(A, FOLLOW);
+    let later = stage.send_more(chain, "mset link:0 end c 1");
+    stage.pass(30)?;
+    let write = stage.send(B, "set b 4");
+    expect(&stage.reply(write)?, "OK")?;
+    expect(&stage.is_answered(chain).to_string(), "false")?;
+    stage.check(B, INCREMENT, "[1 5]")?;
+    expect(&stage.is_answered(chain).to_string(), "false")?;
+    expect(&stage.reply(chain)?, &LINKS.to_string())?;
+    expect(&stage.reply(later)?, "OK")?;
+    stage.end()
+}
+
+/// The transaction cuts the chain in a part that has been read, and extends it at its end. So no state has the longer chain.
+fn a_chain_that_changes_between_its_time_slices_is_read_again(seed: u64) -> Played {
+    let mut stage = stage_with_chain(seed)?;
+    let chain = stage.send(A, FOLLOW);
+    stage.pass(60)?;
+    stage.check(B, &format!("mset link:2 cut link:{LINKS} longer"), "OK")?;
+    expect(&stage.reply(chain)?, "cut")?;
+    stage.end()
+}
