@@ -168,9 +168,10 @@ impl Replay<'_> {
             self.committed.publishers.insert(*token, publisher);
         }
         if !effects.messages.is_empty() {
-            self.committed
-                .messages
-                .insert(logged.at, (logged.applied_us, effects.messages));
+            // Several writes may share the entry.
+            let of_entry = self.committed.messages.entry(logged.at);
+            let (_, messages) = of_entry.or_insert((logged.applied_us, Vec::new()));
+            messages.extend(effects.messages);
         }
         self.committed.leases.extend(effects.leased);
         effects
