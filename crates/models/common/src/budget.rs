@@ -10,7 +10,7 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
-use quorate_storage::engine::{Changes, EngineError, Pairs, View};
+use quorate_storage::engine::{EngineError, Pairs, Seen, View};
 
 /// Each this many bytes of a value count as one additional row.
 pub const BYTES_PER_ROW: usize = 1024;
@@ -129,9 +129,9 @@ impl View for Budgeted<'_> {
         self.counted(|| scan(self.view, start, end))
     }
 
-    /// Free of charge, because the changes were charged when they were made.
-    fn peek(&self, changes: &Changes, seen: &mut dyn FnMut(usize, &[u8])) {
-        self.view.peek(changes, seen);
+    /// Free of charge, because it serves to read the rows that a transaction replaces, whose changes were charged.
+    fn peek(&self, keys: &[&[u8]], seen: &mut Seen<'_>) {
+        self.view.peek(keys, seen);
     }
 
     #[inline]

@@ -12,7 +12,7 @@ use quorate_proto::{
 };
 use quorate_random::Rng;
 use quorate_request::SLOTS;
-use quorate_storage::engine::View;
+use quorate_storage::engine::{EngineError, Pairs, Seen, View};
 
 use crate::model::MapView;
 use crate::redis::line;
@@ -22,6 +22,29 @@ enum Entry {
     /// A step of the first count, with so many keys.
     Count(usize),
     Flush,
+}
+
+/// Answers two thirds of each multi-get, in reverse order.
+struct Peeking<'a>(&'a MapView);
+
+impl View for Peeking<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        View::get(self.0, key)
+    }
+
+    fn scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        self.0.scan(start, end)
+    }
+
+    fn scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
+        self.0.scan_reverse(start, end)
+    }
+
+    fn peek(&self, keys: &[&[u8]], seen: &mut Seen<'_>) {
+        for at in (0..keys.len()).rev().filter(|at| at % 3 != 1) {
+            seen(at, self.get(keys[at]).unwrap().as_deref());
+        }
+    }
 }
 
 struct Replica {
@@ -45,7 +68,8 @@ impl Replica {
 
     /// Applies entries in one batch.
     fn apply(&mut self, entries: &[Entry]) -> Vec<Answer> {
-        let (mut txn, mut answers) = (Txn::new(&self.rows), Vec::new());
+        let view = Peeking(&self.rows);
+        let (mut txn, mut answers) = (Txn::new(&view), Vec::new());
         let mut generations = Generations::new(self.spaces.sessions);
         for entry in entries {
             self.now_ms += 1;

@@ -82,7 +82,7 @@ impl Count {
             .map_or(Ok(Self::ZERO), |value| Self::decode(&value))
     }
 
-    fn decode(value: &[u8]) -> Result<Self, EngineError> {
+    pub(super) fn decode(value: &[u8]) -> Result<Self, EngineError> {
         let number = i64::from_le_bytes;
         match value.as_chunks() {
             (&[keys], []) => Ok(Self {

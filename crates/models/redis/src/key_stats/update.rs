@@ -1,6 +1,8 @@
 //! Updates the counts after a batch of writes, and in a split.
 
-use quorate_storage::engine::{Changes, EngineError, View};
+use std::vec;
+
+use quorate_storage::engine::{EngineError, View};
 
 use super::buckets::{PAGE_BUCKETS, Page, place_of};
 use super::rows::{Change, Count, Progress, row_of, sum, total_row, write};
@@ -9,7 +11,7 @@ use crate::layout::value::is_lasting_string;
 use crate::layout::{COUNT, DATA, EXPIRY, HEADER_BYTES, Location, Space, Spaces, unsharded};
 use crate::txn::Txn;
 
-/// For fewer changes than this, single lookups are faster than a batched peek.
+/// For fewer rows than this, single lookups are faster than a batched peek.
 const PEEKED_MIN: usize = 4;
 
 /// Updates a shard's counts for the changes in `txn`. Call it once, after the last log entry of the
@@ -29,13 +31,19 @@ fn new_counts(txn: &Txn<'_>, spaces: Spaces) -> Result<Vec<Change>, EngineError>
     // Reading through the transaction would make it index its changes, which plain SETs should not pay for.
     let mut counts = beneath;
     let (mut differences, mut may_move_marks) = (Vec::new(), false);
-    let known = lasting_strings(beneath, changes);
-    for (at, (row, value)) in changes.iter().enumerate() {
-        // Keys in another space were flushed by a later entry.
-        if row[0] == DATA && row[1..HEADER_BYTES] == spaces.data.0.to_be_bytes() || row[0] == unsharded::KEY {
-            let old = match known.get(at) {
-                Some(true) => Count::LASTING,
-                _ => Count::of_row(beneath.get(row)?.as_ref())?,
+    // Keys in another space were flushed by a later entry.
+    let is_key = |row: &[u8]| {
+        row[0] == DATA && row[1..HEADER_BYTES] == spaces.data.0.to_be_bytes() || row[0] == unsharded::KEY
+    };
+    let keys = changes.iter().map(|(row, _)| &row[..]).filter(|row| is_key(row));
+    let mut known = peek_counts(beneath, keys, |value| {
+        is_lasting_string(value).then_some(Count::LASTING)
+    });
+    for (row, value) in changes {
+        if is_key(row) {
+            let old = match known.next().flatten() {
+                Some(old) => old,
+                None => Count::of_row(beneath.get(row)?.as_ref())?,
             };
             let difference = Count::of_row(value.as_ref())? - old;
             // A change that makes no difference may undo an earlier one.
@@ -68,14 +76,22 @@ fn new_counts(txn: &Txn<'_>, spaces: Spaces) -> Result<Vec<Change>, EngineError>
     Ok(rows)
 }
 
-/// Flags the changes that replace a string without a deadline, as far as the engine can tell cheaply.
-fn lasting_strings(view: &dyn View, changes: &Changes) -> Vec<bool> {
-    if changes.len() < PEEKED_MIN {
-        return Vec::new();
+/// The count of each of these rows, as far as the engine and `decode` can tell cheaply. A missing row counts as zero.
+/// For few rows the result is empty.
+fn peek_counts<'a>(
+    view: &dyn View,
+    rows: impl Iterator<Item = &'a [u8]> + Clone,
+    decode: impl Fn(&[u8]) -> Option<Count>,
+) -> vec::IntoIter<Option<Count>> {
+    let mut known = Vec::new();
+    if rows.clone().nth(PEEKED_MIN - 1).is_some() {
+        let rows: Vec<_> = rows.collect();
+        known.resize(rows.len(), None);
+        view.peek(&rows, &mut |at, value| {
+            known[at] = value.map_or(Some(Count::ZERO), &decode);
+        });
     }
-    let mut known = vec![false; changes.len()];
-    view.peek(changes, &mut |at, value| known[at] = is_lasting_string(value));
-    known
+    known.into_iter()
 }
 
 /// Appends to `rows` the new bucket counts, bitmap pages and totals that result from these per-key
@@ -87,18 +103,28 @@ pub(super) fn add(
     rows: &mut Vec<Change>,
 ) -> Result<(), EngineError> {
     let place = |(row, _): &(_, Count)| place_of(AsRef::<[u8]>::as_ref(row));
+    let buckets = keys.chunk_by(|one, next| place(one) == place(next));
+    let bucket_rows: Vec<_> = buckets
+        .map(|keys| place(&keys[0]))
+        .map(|(location, bucket)| row_of(location, bucket, &[]))
+        .collect();
+    let mut known = peek_counts(view, bucket_rows.iter().map(|row| &row[..]), |value| {
+        Count::decode(value).ok()
+    });
+    let mut bucket_rows = bucket_rows.into_iter();
     for keys in keys.chunk_by(|one, next| place(one).0 == place(next).0) {
         let (location, _) = place(&keys[0]);
         let own = progress.buckets(location);
         for keys in keys.chunk_by(|one, next| place(one).1 / PAGE_BUCKETS == place(next).1 / PAGE_BUCKETS) {
             let mut page: Option<Page> = None;
-            for keys in keys.chunk_by(|one, next| place(one) == place(next)) {
+            let buckets = keys.chunk_by(|one, next| place(one) == place(next));
+            for (keys, row) in buckets.zip(&mut bucket_rows) {
                 let (_, bucket) = place(&keys[0]);
-                let row = row_of(location, bucket, &[]);
-                // Avoid looking up a missing row, which searches all tables of the engine.
-                let old = match &page {
-                    Some(page) if !page.has(bucket) => Count::ZERO,
-                    _ => Count::load(view, &row)?,
+                let old = match (known.next().flatten(), &page) {
+                    (Some(old), _) => old,
+                    // Avoid looking up a missing row, which searches all tables of the engine.
+                    (None, Some(page)) if !page.has(bucket) => Count::ZERO,
+                    (None, _) => Count::load(view, &row)?,
                 };
                 let new = plus(old, keys);
                 rows.push((row, new.encode()));

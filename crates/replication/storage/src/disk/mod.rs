@@ -16,7 +16,7 @@ mod space;
 pub mod whole_file;
 
 pub use overlay::{Overlaid, OverlayDisk, OverlayFile};
-pub(crate) use page_cache::{begin_to_write, read_if_cached};
+pub(crate) use page_cache::{begin_to_read, begin_to_write, read_if_cached};
 pub use prefixed::PrefixedDisk;
 pub use real::RealDisk;
 pub(crate) use shrinker::Shrinker;

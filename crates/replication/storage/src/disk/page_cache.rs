@@ -30,6 +30,13 @@ pub(crate) fn begin_to_write(file: &File, bytes: Range<u64>) {
     );
 }
 
+/// Starts to read a part of a file into the page cache (`POSIX_FADV_WILLNEED`).
+#[cfg(target_os = "linux")]
+pub(crate) fn begin_to_read(file: &File, offset: u64, len: u64) {
+    // A failure only means that later reads wait for the disk.
+    let _ = rustix::fs::fadvise(file, offset, len.try_into().ok(), rustix::fs::Advice::WillNeed);
+}
+
 /// Reads a part of a file without blocking (`RWF_NOWAIT`). Returns `None` unless all of it is in the page cache and the
 /// file system supports the flag.
 #[cfg(target_os = "linux")]
@@ -48,6 +55,9 @@ pub(crate) fn read_if_cached(file: &File, offset: u64, len: usize) -> Option<Vec
 
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn begin_to_write(_file: &File, _bytes: Range<u64>) {}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn begin_to_read(_file: &File, _offset: u64, _len: u64) {}
 
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn read_if_cached(_file: &File, _offset: u64, _len: usize) -> Option<Vec<u8>> {

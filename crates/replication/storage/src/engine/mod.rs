@@ -102,6 +102,9 @@ impl EngineError {
 /// Keys and their new values. `None` deletes.
 pub type Changes = [(Bytes, Option<Bytes>)];
 
+/// Receives from [`View::peek`] the index of a key, and its value or `None` if it has none.
+pub type Seen<'a> = dyn FnMut(usize, Option<&[u8]>) + 'a;
+
 /// One key and its value.
 pub type Pair = (Bytes, Bytes);
 
@@ -164,9 +167,9 @@ pub trait View {
     fn try_scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
         self.scan_reverse(start, end)
     }
-    /// A best-effort multi-get: calls `seen` with the index of each change and the value that it would replace. Keys
-    /// that are not cheaply available are skipped. Faster than one [`View::get`] per key. `seen` must not use the view.
-    fn peek(&self, _changes: &Changes, _seen: &mut dyn FnMut(usize, &[u8])) {}
+    /// A best-effort multi-get, faster than one [`View::get`] per key: calls `seen` at most once for each key, in any
+    /// order. Keys that are not cheaply available are skipped. `seen` must not use the view.
+    fn peek(&self, _keys: &[&[u8]], _seen: &mut Seen<'_>) {}
     /// Charges CPU work that costs as much as reading `rows` rows. A view with a read budget returns
     /// [`EngineError::would_block`] if that exceeds the budget.
     fn charge(&self, _rows: u64) -> Result<(), EngineError> {

@@ -1,12 +1,14 @@
 //! The memtable: recent changes in memory, with one writer and any number of concurrent readers.
 //!
 //! Keys are spread over `stripe`s by hash, and each stripe has a hash table for point reads. A B+-tree (`order`) keeps
-//! the keys sorted for scans. Each of these has a lock, which is held for a few rows and never for a whole batch.
+//! the keys sorted for scans. Each of these has a lock, which is held for up to 64 rows and never for a whole batch.
 //! Batches are still atomic, through MVCC: every value carries its batch number, and a read skips the versions of later
 //! batches. So a snapshot is just a batch number.
 
 mod arena;
+mod batch;
 mod cursor;
+mod hash_index;
 mod order;
 mod peek;
 mod stripe;
@@ -15,9 +17,9 @@ mod tests;
 
 use std::cmp::Ordering;
 use std::hash::{BuildHasher as _, RandomState};
-use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::sync::{LazyLock, Mutex, RwLock};
+use std::sync::{LazyLock, Mutex, RwLock, RwLockReadGuard};
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -25,18 +27,17 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use self::arena::Place;
 pub(super) use self::cursor::MemtableCursor;
 use self::order::Order;
-use self::stripe::{Outcome, Stripe, Value};
-use super::locks::{Padded, locked, read, write};
+use self::stripe::Stripe;
+use super::group::Subset;
+use super::locks::{Padded, locked, read};
 use super::tombstone_ranges::{TombstoneRanges, successor};
 
 const STRIPES: usize = 16;
-/// Longer values are copied outside the lock, and are reference-counted instead of copied for readers.
-const INLINE_BYTES_MAX: usize = 256 << 10;
 /// Reading at this batch number sees all complete batches.
 pub(super) const NEWEST: u64 = u64::MAX;
 
 /// The hash of a key, the same in all memtables.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Hash(u64);
 
 impl Hash {
@@ -57,6 +58,16 @@ impl Hash {
 struct Row {
     stripe: usize,
     place: Place,
+}
+
+/// Read locks on some stripes of a memtable.
+struct Stripes<'a>([Option<RwLockReadGuard<'a, Stripe>>; STRIPES]);
+
+impl Stripes<'_> {
+    #[inline(always)]
+    fn get(&self, stripe: usize) -> &Stripe {
+        self.0[stripe].as_deref().expect("it is locked")
+    }
 }
 
 pub(super) struct Memtable {
@@ -108,51 +119,6 @@ impl Memtable {
         self.value_bytes_max.load(Relaxed)
     }
 
-    /// Applies a batch, in which `None` deletes. The caller must exclude other writers.
-    pub(super) fn write<'a>(&self, changes: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>) {
-        let batch = self.visible.load(Relaxed) + 1;
-        // A snapshot taken after this line reads the versions that are newest now, which are kept anyway.
-        let pins = locked(&self.pins).clone();
-        let (mut len, mut bytes, mut longest) = (self.len(), self.bytes(), self.value_bytes_max());
-        for (key, value) in changes {
-            longest = longest.max(value.map_or(0, <[u8]>::len));
-            let shared;
-            let value = match value {
-                None => Value::Deleted,
-                Some(value) if value.len() <= INLINE_BYTES_MAX => Value::Inline(value),
-                Some(value) => {
-                    bytes += value.len();
-                    shared = Bytes::copy_from_slice(value);
-                    Value::Shared(&shared)
-                }
-            };
-            let hash = Hash::of(key);
-            let mut stripe = write(&self.stripes[hash.stripe()].0);
-            let before = stripe.bytes();
-            let outcome = stripe.put(hash.0 as u32, key, value, batch, &pins);
-            bytes += stripe.bytes() - before;
-            drop(stripe);
-            if let Outcome::Added(place) = outcome {
-                let (word, bits) = self.filter_bits(hash);
-                word.store(word.load(Relaxed) | bits, Relaxed);
-                let row = Row {
-                    stripe: hash.stripe(),
-                    place,
-                };
-                write(&self.order.0).insert(key, row, batch, self);
-                len += 1;
-                bytes += order::KEY_BYTES + stripe::KEY_BYTES;
-            } else if let Outcome::Revived = outcome {
-                write(&self.order.0).note_gain(key, batch, self);
-            }
-        }
-        self.len.store(len, Relaxed);
-        self.bytes.store(bytes, Relaxed);
-        self.value_bytes_max.store(longest, Relaxed);
-        let before = self.visible.swap(batch, Release);
-        assert_eq!(before + 1, batch, "two threads wrote to a memtable at once");
-    }
-
     /// Returns the last complete batch, and keeps its values until [`Self::unpin`].
     pub(super) fn pin(&self) -> u64 {
         let mut pins = locked(&self.pins);
@@ -170,8 +136,7 @@ impl Memtable {
     /// A key's value at a pinned batch, or at [`NEWEST`]. `Some(None)` if it was deleted here.
     #[inline(always)]
     pub(super) fn get(&self, hash: Hash, key: &[u8], batch: u64) -> Option<Option<Bytes>> {
-        let (word, bits) = self.filter_bits(hash);
-        if word.load(Relaxed) & bits != bits {
+        if !self.may_have(hash) {
             return None;
         }
         let stripe = read(&self.stripes[hash.stripe()].0);
@@ -189,10 +154,26 @@ impl Memtable {
         Some(if is_reverse { successor(key) } else { key.to_vec() })
     }
 
+    #[inline(always)]
+    fn may_have(&self, hash: Hash) -> bool {
+        let (word, bits) = self.filter_bits(hash);
+        word.load(Relaxed) & bits == bits
+    }
+
     #[inline]
     fn filter_bits(&self, Hash(hash): Hash) -> (&AtomicU64, u64) {
         let bits = 1 << (hash >> 58) | 1 << (hash >> 52 & 63) | 1 << (hash >> 46 & 63);
         (&self.filter[hash as usize & (self.filter.len() - 1)], bits)
+    }
+
+    #[inline(always)]
+    fn read_stripes(&self, needed: impl Iterator<Item = usize>) -> Stripes<'_> {
+        let mut ascending = Subset::default();
+        needed.for_each(|stripe| ascending.insert(stripe));
+        // All threads lock in the same order, to avoid deadlock.
+        let mut stripes = Stripes([const { None }; STRIPES]);
+        ascending.for_each(|stripe| stripes.0[stripe] = Some(read(&self.stripes[stripe].0)));
+        stripes
     }
 
     fn compare(&self, row: Row, key: &[u8]) -> Ordering {

@@ -17,6 +17,7 @@
 //! | --- | --- |
 //! | `memtable`, `prepared` | changes in memory |
 //! | `view`, `scan`, `merge`, `keys` | reads across all layers |
+//! | `group` | overlapping the CPU cache misses of many keys |
 //! | `tombstone_ranges` | skipping long runs of tombstones in scans |
 //! | `layers`, `throttle`, `locks` | state shared by the threads; write stalls |
 //! | `flush`, `compact`, `drop_range`, `pace` | background work and its rate limit |
@@ -28,6 +29,7 @@ mod compact;
 mod drop_range;
 mod fjall_upgrade;
 mod flush;
+mod group;
 mod keys;
 mod large_values;
 mod layers;
@@ -64,7 +66,7 @@ use self::space::DiskSpace;
 use self::tree::Disk;
 pub use self::view::LsmSnapshot;
 use super::{
-    BatchSeq, Changes, Durability, Engine, EngineError, Pair, Pairs, View, WriteBatch, check_ascending,
+    BatchSeq, Durability, Engine, EngineError, Pair, Pairs, Seen, View, WriteBatch, check_ascending,
     check_key,
 };
 use crate::disk::Shrinker;
@@ -316,8 +318,8 @@ impl View for LsmEngine {
         }
     }
 
-    fn peek(&self, changes: &Changes, seen: &mut dyn FnMut(usize, &[u8])) {
-        self.shared.current(self.handle).memtables[0].peek(changes, seen);
+    fn peek(&self, keys: &[&[u8]], seen: &mut Seen<'_>) {
+        self.shared.current(self.handle).peek(keys, seen);
     }
 
     fn try_scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {

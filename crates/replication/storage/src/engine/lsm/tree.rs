@@ -11,6 +11,8 @@
 mod blocks;
 mod cache;
 mod file;
+mod filter;
+mod peek;
 mod reader;
 mod rows;
 mod run;
@@ -55,6 +57,10 @@ const TABLES: &str = "tables";
 /// Flushes and compactions check the free disk space after every this many bytes.
 const CHECK_EVERY_BYTES: usize = 256 << 10;
 const SMALL_CACHE_BYTES: u64 = 1 << 30;
+/// The size of the Bloom filters in each level. Writing a new key looks it up in every run, and one false positive in a
+/// cold table sends the whole batch to a background job. Level 0 has many runs and the last level most of the keys, so
+/// the rates are one in 100,000, in 15,000 and in 2,000.
+const FILTER_BITS_PER_KEY: [f32; 7] = [24.0, 20.0, 20.0, 20.0, 20.0, 20.0, 16.0];
 
 /// An immutable version of the tables, which keeps its files alive. Dropping the last reference deletes the files that
 /// newer versions do not have.
@@ -84,15 +90,7 @@ impl Tables {
     pub(super) fn row(&self, key: &[u8], disk: Disk) -> Result<Option<Bytes>, EngineError> {
         let hash = rows::hash(key);
         let copy = |value: Option<&[u8]>| value.map(Bytes::copy_from_slice);
-        for (nth, run) in self.runs.iter().enumerate() {
-            let Some(table) = run.table_of(key) else { continue };
-            // In the last run, try the cached block before the Bloom filter: most keys that get here exist, and a
-            // positive filter lookup costs six CPU cache misses.
-            if nth + 1 == self.runs.len()
-                && let Some(found) = table.get_cached(key, hash, copy)
-            {
-                return Ok(found.flatten());
-            }
+        for table in self.runs.iter().filter_map(|run| run.table_of(key)) {
             if let Some(value) = table.get(key, hash, disk, copy)? {
                 return Ok(value);
             }
@@ -215,7 +213,7 @@ impl Tree {
     ) -> Result<Self, EngineError> {
         let counters = [(); 2].map(|()| SequenceNumberCounter::default());
         let [seqno, visible] = counters.clone();
-        let filter = |policy| FilterPolicyEntry::Bloom(policy);
+        let filter = |bits| FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(bits));
         let hooks = Arc::new(HookFactory {
             space: Arc::clone(space),
             pace: Arc::new(Pace::of_compactions()),
@@ -228,11 +226,7 @@ impl Tree {
             .index_block_pinning_policy(PinningPolicy::disabled())
             .use_descriptor_table(Some(Arc::clone(&open_files)))
             .data_block_compression_policy(CompressionPolicy::disabled())
-            .filter_policy(FilterPolicy::new([
-                // Every lookup checks every run of level 0, so their filters must be precise.
-                filter(BloomConstructionPolicy::FalsePositiveRate(0.0001)),
-                filter(BloomConstructionPolicy::BitsPerKey(10.0)),
-            ]))
+            .filter_policy(FilterPolicy::new(FILTER_BITS_PER_KEY.map(filter)))
             .with_compaction_filter_factory(Some(Arc::clone(&hooks) as Arc<dyn Factory>));
         let tree = match config.open() {
             Ok(AnyTree::Standard(tree)) => tree,
@@ -312,12 +306,14 @@ impl Tree {
             let tables: Result<_, EngineError> = run.iter().map(reader).collect();
             runs.push(Arc::new(Run::new(tables?)));
         }
-        Ok(Tables {
+        let tables = Tables {
             runs,
             levels: levels.collect(),
             skipped: Arc::clone(&self.skipped),
             _lock: Arc::clone(&self.lock),
-        })
+        };
+        self.cache.table_bytes.store(tables.bytes(), Ordering::Relaxed);
+        Ok(tables)
     }
 
     /// Writes changes, in ascending key order, as a new run in level 0. Atomic, and durable on return.

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::group::{GROUP_KEYS, Subset};
 use super::large_values::around_own;
 use super::memtable::{Hash, Memtable, NEWEST};
 use super::merge::ScanPlan;
 use super::scan::Scan;
 use super::tombstone_ranges::TombstoneRanges;
 use super::tree::{Disk, Tables};
-use crate::engine::{EngineError, Pairs, View};
+use crate::engine::{EngineError, Pairs, Seen, View};
 
 /// An immutable list of the layers. Every flush and compaction replaces it.
 pub(super) struct Stack {
@@ -49,11 +50,39 @@ impl Current {
         None
     }
 
+    pub(super) fn peek(&self, keys: &[&[u8]], seen: &mut Seen<'_>) {
+        let memtables = self.memtables.iter().map(|memtable| (memtable, NEWEST));
+        peek(memtables, &self.stack.tables, keys, seen);
+    }
+
     pub(super) fn snapshot(&self) -> LsmSnapshot {
         LsmSnapshot(Arc::new(PinnedLayers {
             stack: Arc::clone(&self.stack),
             batch: self.stack.memtables[0].pin(),
         }))
+    }
+}
+
+/// [`View::peek`] over memtables, newest first and each with the batch number at which to read it, and the tables.
+fn peek<'a>(
+    memtables: impl Iterator<Item = (&'a Arc<Memtable>, u64)> + Clone,
+    tables: &Tables,
+    keys: &[&[u8]],
+    seen: &mut Seen<'_>,
+) {
+    let mut hashes = [Hash::default(); GROUP_KEYS];
+    for (nth, keys) in keys.chunks(GROUP_KEYS).enumerate() {
+        let mut seen = |at, value: Option<&[u8]>| seen(nth * GROUP_KEYS + at, value);
+        for (hash, key) in hashes.iter_mut().zip(keys) {
+            *hash = Hash::of(key);
+        }
+        let mut wanted = Subset::all(keys.len());
+        for (memtable, batch) in memtables.clone() {
+            wanted = memtable.peek(keys, &hashes, wanted, batch, &mut seen);
+        }
+        if !wanted.is_empty() {
+            tables.peek(keys, wanted, seen);
+        }
     }
 }
 
@@ -84,7 +113,7 @@ impl LsmSnapshot {
     }
 
     /// The memtables, newest first, each with the batch number at which to read it.
-    pub(super) fn memtables(&self) -> impl Iterator<Item = (&Arc<Memtable>, u64)> {
+    pub(super) fn memtables(&self) -> impl Iterator<Item = (&Arc<Memtable>, u64)> + Clone {
         let memtables = self.0.stack.memtables.iter().enumerate();
         memtables.map(|(nth, memtable)| (memtable, if nth == 0 { self.0.batch } else { NEWEST }))
     }
@@ -129,6 +158,10 @@ impl View for LsmSnapshot {
 
     fn try_get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.value(key, Disk::Avoid)
+    }
+
+    fn peek(&self, keys: &[&[u8]], seen: &mut Seen<'_>) {
+        peek(self.memtables(), self.tables(), keys, seen);
     }
 
     fn try_scan(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {

@@ -1,14 +1,24 @@
 //! An ordered cursor over a memtable, which may be written to between two steps.
 
+use std::hint::black_box;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::order::Gap;
+use super::order::{Gap, Order};
 use super::stripe::Value;
-use super::{Memtable, Row};
+use super::{Memtable, NEWEST, Row};
 use crate::engine::lsm::locks::read;
 use crate::engine::lsm::merge::{Change, ScanPlan};
+
+/// A long scan loads this many rows at a time into the CPU cache. Neighbors in key order are far apart in memory, so a
+/// flush would otherwise wait for each of them.
+const PREFETCHED_ROWS: usize = 32;
+/// Shorter scans are mostly of hot rows, which prefetching would only slow down.
+const PREFETCHED_FROM: usize = 256;
+const CACHE_LINE_BYTES: usize = 64;
+/// The hardware prefetcher takes over after this many cache lines of a value.
+const VALUE_LINES_MAX: usize = 4;
 
 pub(in super::super) struct MemtableCursor {
     memtable: Arc<Memtable>,
@@ -18,6 +28,7 @@ pub(in super::super) struct MemtableCursor {
     len: Option<usize>,
     row: Row,
     key: Vec<u8>,
+    steps: usize,
 }
 
 impl MemtableCursor {
@@ -30,6 +41,7 @@ impl MemtableCursor {
             len: None,
             row: Row::default(),
             key: Vec::new(),
+            steps: 0,
         }
     }
 
@@ -56,11 +68,13 @@ impl MemtableCursor {
                 }
             }
         }
-        self.row = if plan.is_reverse {
-            order.back(&mut self.gap)
-        } else {
-            order.forward(&mut self.gap)
-        }?;
+        self.row = advance(&order, &mut self.gap, plan)?;
+        self.steps += 1;
+        if self.steps >= PREFETCHED_FROM && self.steps.is_multiple_of(PREFETCHED_ROWS) {
+            let mut gap = self.gap;
+            let ahead = std::iter::from_fn(|| advance(&order, &mut gap, plan));
+            prefetch(memtable, &ahead.take(PREFETCHED_ROWS).collect::<Vec<_>>());
+        }
         drop(order);
         let stripe = read(&memtable.stripes[self.row.stripe].0);
         self.key.clear();
@@ -84,10 +98,29 @@ impl MemtableCursor {
     /// Passes the current value to `take` without copying it.
     pub(in super::super) fn with_value<T>(&self, take: impl FnOnce(Option<&[u8]>) -> T) -> T {
         let stripe = read(&self.memtable.stripes[self.row.stripe].0);
-        take(match stripe.value(self.row.place, self.batch) {
-            None | Some(Value::Deleted) => None,
-            Some(Value::Inline(value)) => Some(value),
-            Some(Value::Shared(value)) => Some(value),
-        })
+        take(stripe.value(self.row.place, self.batch).and_then(Value::as_slice))
+    }
+}
+
+/// Loads the keys and values of these rows into the CPU cache.
+fn prefetch(memtable: &Memtable, rows: &[Row]) {
+    let stripes = memtable.read_stripes(rows.iter().map(|row| row.stripe));
+    for row in rows {
+        black_box(stripes.get(row.stripe).follow(row.place));
+    }
+    for row in rows {
+        if let Some(Value::Inline(value)) = stripes.get(row.stripe).value(row.place, NEWEST) {
+            for byte in value.iter().step_by(CACHE_LINE_BYTES).take(VALUE_LINES_MAX) {
+                black_box(*byte);
+            }
+        }
+    }
+}
+
+fn advance(order: &Order, gap: &mut Gap, plan: &ScanPlan) -> Option<Row> {
+    if plan.is_reverse {
+        order.back(gap)
+    } else {
+        order.forward(gap)
     }
 }

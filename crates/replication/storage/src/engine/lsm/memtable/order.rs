@@ -5,8 +5,11 @@
 //! to their node, and a permutation array gives their order, as in Masstree: an insertion moves 64 bytes instead of a
 //! thousand.
 
+use std::hint::black_box;
+
 use super::arena::Place;
 use super::{Memtable, Row, STRIPES};
+use crate::engine::lsm::group::GROUP_KEYS;
 use crate::engine::lsm::keys::{head, word};
 use crate::engine::lsm::tombstone_ranges::successor;
 
@@ -14,6 +17,8 @@ const SLOTS: usize = 64;
 /// The last slot is a sentinel with the highest head, which stands for all free slots. So every search takes the same
 /// six steps.
 const FANOUT: usize = SLOTS - 1;
+/// The strides of a binary search in a node.
+const STEPS: [usize; 6] = [32, 16, 8, 4, 2, 1];
 /// More levels of inner nodes than a full memtable needs.
 const HEIGHT_MAX: usize = 6;
 const NONE: u32 = u32::MAX;
@@ -100,7 +105,7 @@ impl Node {
     #[inline(always)]
     fn seek(&self, from: usize, head: u128, key: &[u8], keys: &Memtable) -> usize {
         let mut at = 0;
-        for step in [32, 16, 8, 4, 2, 1] {
+        for step in STEPS {
             at += step * usize::from(self.entry(at + step - 1).head < head);
         }
         let at = at.max(from);
@@ -157,6 +162,26 @@ impl Default for Order {
 impl Order {
     pub(super) fn len(&self) -> usize {
         self.len
+    }
+
+    /// Loads into the CPU cache what inserting a group of keys with these heads will touch. All keys descend together.
+    pub(super) fn prefetch(&self, heads: impl Iterator<Item = u128>) {
+        let mut searches = Vec::with_capacity(GROUP_KEYS);
+        searches.extend(heads.map(|head| (head, &*self.nodes[self.root as usize], 0)));
+        for level in (0..=self.height).rev() {
+            for step in STEPS {
+                for (head, node, at) in &mut searches {
+                    *at += step * usize::from(node.entry(*at + step - 1).head < *head);
+                }
+            }
+            for (_, node, at) in &mut searches {
+                if level > 0 {
+                    (*node, *at) = (&self.nodes[node.entry(at.saturating_sub(1)).child() as usize], 0);
+                } else {
+                    black_box((*at, node.entries[node.len].place));
+                }
+            }
+        }
     }
 
     /// Inserts a key that is not in the tree yet.

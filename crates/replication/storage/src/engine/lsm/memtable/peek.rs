@@ -1,60 +1,53 @@
-//! Batched point lookups (multi-get) that overlap their cache misses.
-//!
-//! A lookup is a chain of about five cache misses, and taking a lock waits for all earlier loads. So all locks are
-//! taken first, and then each step of the lookup is done for all keys before the next.
+//! Reads a [group](crate::engine::lsm::group) of keys from a memtable.
 
 use std::hint::black_box;
 use std::sync::atomic::Ordering::Acquire;
 
-use super::stripe::Value;
-use super::{Hash, Memtable, STRIPES};
-use crate::engine::Changes;
-use crate::engine::lsm::locks::read;
-
-/// Keys per group. This bounds how long the writer waits for the locks.
-const KEYS_MAX: usize = 32;
+use super::{Hash, Memtable};
+use crate::engine::lsm::group::{GROUP_KEYS, Subset};
 
 impl Memtable {
-    /// See [`View::peek`](crate::engine::View::peek).
-    pub(in super::super) fn peek(&self, changes: &Changes, seen: &mut dyn FnMut(usize, &[u8])) {
-        for (nth, some) in changes.chunks(KEYS_MAX).enumerate() {
-            self.peek_some(some, |at, value| seen(nth * KEYS_MAX + at, value));
+    /// Looks up the keys in `wanted` at a pinned batch or at `NEWEST`, and passes those that it finds to `seen`, with
+    /// `None` for a tombstone. Returns the others.
+    pub(in super::super) fn peek(
+        &self,
+        keys: &[&[u8]],
+        hashes: &[Hash],
+        mut wanted: Subset,
+        batch: u64,
+        mut seen: impl FnMut(usize, Option<&[u8]>),
+    ) -> Subset {
+        let candidates = wanted.those(|at| self.may_have(hashes[at]));
+        if candidates.is_empty() {
+            return wanted;
         }
-    }
-
-    fn peek_some(&self, changes: &Changes, mut seen: impl FnMut(usize, &[u8])) {
-        let hashes = &mut [Hash(0); KEYS_MAX][..changes.len()];
-        let mut needed = 0u32;
-        for (hash, (key, _)) in hashes.iter_mut().zip(changes) {
-            *hash = Hash::of(key);
-            needed |= 1 << hash.stripe();
+        let stripes = self.read_stripes(candidates.map(|at| hashes[at].stripe()));
+        for hash in candidates.map(|at| hashes[at]) {
+            stripes.get(hash.stripe()).prefetch(hash.0 as u32);
         }
-        // Stripes are locked in ascending order, to avoid deadlock.
-        let mut stripes = [const { None }; STRIPES];
-        while needed != 0 {
-            let at = needed.trailing_zeros() as usize;
-            stripes[at] = Some(read(&self.stripes[at].0));
-            needed &= needed - 1;
+        let (mut records, mut guessed) = ([0; GROUP_KEYS], Subset::default());
+        for at in candidates {
+            if let Some(key) = stripes.get(hashes[at].stripe()).guess(hashes[at].0 as u32) {
+                records[at] = key;
+                guessed.insert(at);
+            }
         }
-        let found = &mut [None; KEYS_MAX][..changes.len()];
-        for (found, hash) in found.iter_mut().zip(hashes) {
-            let stripe = stripes[hash.stripe()].as_deref().expect("it is locked");
-            *found = stripe.guess(hash.0 as u32).map(|key| (stripe, key, key));
-        }
-        // Prefetch the key's record, its newest version, and the version that the coming write will reuse.
+        // Load the key's record, its newest version, and the version that a write would reuse.
         for _ in 0..3 {
-            for (stripe, _, record) in found.iter_mut().flatten() {
-                *record = stripe.follow(*record);
+            for at in guessed {
+                records[at] = stripes.get(hashes[at].stripe()).follow(records[at]);
             }
         }
-        let batch = self.visible.load(Acquire);
-        for (at, (found, (key, _))) in black_box(found).iter().zip(changes).enumerate() {
-            if let Some((stripe, place, _)) = *found
-                && stripe.key(place) == &key[..]
-                && let Some(Value::Inline(value)) = stripe.value(place, batch)
-            {
-                seen(at, value);
+        black_box(&records);
+        // Loaded under the locks, as in `get`.
+        let batch = batch.min(self.visible.load(Acquire));
+        for at in guessed {
+            let hash = hashes[at];
+            if let Some(value) = stripes.get(hash.stripe()).get(hash.0 as u32, keys[at], batch) {
+                seen(at, value.as_slice());
+                wanted.remove(at);
             }
         }
+        wanted
     }
 }

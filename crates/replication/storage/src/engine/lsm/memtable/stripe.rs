@@ -9,12 +9,10 @@
 //! plus one for each snapshot.
 
 use bytes::Bytes;
-use hashbrown::HashTable;
 
 use super::arena::{Arena, NOWHERE, Place};
+use super::hash_index::HashIndex;
 
-/// What the hash table takes for a key, on average.
-pub(super) const KEY_BYTES: usize = 14;
 const KEY_HEADER: usize = 6;
 const VERSION_HEADER: usize = 20;
 /// The length field of a tombstone.
@@ -29,7 +27,16 @@ pub(super) enum Value<'a> {
     Shared(&'a Bytes),
 }
 
-impl Value<'_> {
+impl<'a> Value<'a> {
+    #[inline(always)]
+    pub(super) fn as_slice(self) -> Option<&'a [u8]> {
+        match self {
+            Value::Deleted => None,
+            Value::Inline(value) => Some(value),
+            Value::Shared(value) => Some(value),
+        }
+    }
+
     #[inline(always)]
     pub(super) fn to_bytes(self) -> Option<Bytes> {
         match self {
@@ -81,8 +88,7 @@ pub(super) enum Outcome {
 
 #[derive(Default)]
 pub(super) struct Stripe {
-    /// The hash and place of each key. Storing the hash lets the table grow without reading the keys.
-    keys: HashTable<(u32, Place)>,
+    keys: HashIndex,
     arena: Arena,
     shared: Vec<Bytes>,
 }
@@ -120,17 +126,17 @@ impl Stripe {
         if let Some(place) = self.find(hash, key) {
             return self.add_version(place, version, value, pins);
         }
-        let (first, chunk) = self.arena.allocate(VERSION_HEADER + value.len());
-        chunk.extend_from_slice(&version.header());
-        chunk.extend_from_slice(value);
+        // The key comes first, so that a read goes through the two records in ascending order of addresses.
         let mut header = [0; KEY_HEADER];
-        set_link(&mut header, first);
         header[4..].copy_from_slice(&(key.len() as u16).to_ne_bytes());
         let (place, chunk) = self.arena.allocate(KEY_HEADER + key.len());
         chunk.extend_from_slice(&header);
         chunk.extend_from_slice(key);
-        self.keys
-            .insert_unique(wide(hash), (hash, place), |(hash, _)| wide(*hash));
+        let (first, chunk) = self.arena.allocate(VERSION_HEADER + value.len());
+        chunk.extend_from_slice(&version.header());
+        chunk.extend_from_slice(value);
+        set_link(self.arena.at_mut(place), first);
+        self.keys.insert(hash, place);
         Outcome::Added(place)
     }
 
@@ -177,18 +183,19 @@ impl Stripe {
 
     #[inline(always)]
     fn find(&self, hash: u32, key: &[u8]) -> Option<Place> {
-        for &(other, place) in self.keys.iter_hash(wide(hash)) {
-            if other == hash && self.key(place) == key {
-                return Some(place);
-            }
-        }
-        None
+        self.keys.find(hash, |place| self.key(place) == key)
+    }
+
+    /// Loads what a lookup of this hash touches first into the CPU cache.
+    #[inline(always)]
+    pub(super) fn prefetch(&self, hash: u32) {
+        self.keys.prefetch(hash);
     }
 
     /// The place of some key with this hash.
     #[inline(always)]
     pub(super) fn guess(&self, hash: u32) -> Option<Place> {
-        Some(self.keys.find(wide(hash), |(other, _)| *other == hash)?.1)
+        self.keys.find(hash, |_| true)
     }
 
     /// The next version after a key or version record. The oldest version returns itself.
@@ -227,11 +234,6 @@ impl Stripe {
         }
         None
     }
-}
-
-/// The hash table uses the lowest bits and the highest.
-fn wide(hash: u32) -> u64 {
-    u64::from(hash) << 32 | u64::from(hash)
 }
 
 #[inline]

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use quorate_random::SplitMix64;
 
+use super::stripe::Value;
 use super::*;
-use crate::engine::lsm::merge::{Change, ScanPlan};
+use crate::engine::lsm::merge::{self, Change, ScanPlan};
 use crate::engine::lsm::tree::Disk;
 
 fn get(memtable: &Memtable, key: &[u8], batch: u64) -> Option<Option<Bytes>> {
@@ -135,16 +136,21 @@ fn keys_with_the_same_hash_are_told_apart() {
 }
 
 #[test]
-fn a_peek_shows_the_newest_values_of_the_keys_that_have_one() {
-    let key = |nth: usize| Bytes::from(nth.to_string());
-    let memtable = Memtable::for_keys(100);
-    for (every, value) in [(2, Some(&b"old"[..])), (2, Some(b"new")), (3, None)] {
-        let keys: Vec<_> = (0..100).step_by(every).map(key).collect();
-        memtable.write(keys.iter().map(|key| (&key[..], value)));
+fn the_last_change_of_a_key_wins_within_and_across_groups() {
+    let mut dice = SplitMix64::new(7);
+    let (memtable, mut model) = (Arc::new(Memtable::for_keys(1000)), BTreeMap::new());
+    for round in 1..60 {
+        let mut change = |nth: u64| {
+            let key = (dice.below(round * round * 4) * 0x0123_4567_89ab).to_le_bytes();
+            let len = if dice.below(2000) == 0 { 300_000 } else { nth % 9 };
+            let value = Bytes::from(vec![nth as u8; len as usize]);
+            (key.to_vec(), (dice.below(4) > 0).then_some(value))
+        };
+        let changes: Vec<_> = (0..5 * round).map(&mut change).collect();
+        memtable.write(changes.iter().map(|(key, value)| (&key[..], value.as_deref())));
+        model.extend(changes);
+        let copy = |key: &[u8], value: Option<&[u8]>| (key.to_vec(), value.map(Bytes::copy_from_slice));
+        assert!(merge::changes(&[Arc::clone(&memtable)], b"", b"", copy).eq(model.clone()));
+        assert_eq!(memtable.len(), model.len());
     }
-    let changes: Vec<_> = (0..100).map(|nth| (key(nth), None)).collect();
-    let mut seen = Vec::new();
-    memtable.peek(&changes, &mut |at, value| seen.push((at, value.to_vec())));
-    let left = (0..100).step_by(2).filter(|nth| nth % 3 != 0);
-    assert_eq!(seen, left.map(|nth| (nth, b"new".to_vec())).collect::<Vec<_>>());
 }

@@ -34,6 +34,50 @@ fn all(pairs: Pairs<'_>) -> Result<Vec<Pair>, EngineError> {
     pairs.collect()
 }
 
+/// What a peek reports for each key; `None` if it skips the key.
+fn peeked(view: &dyn View, keys: &[Bytes]) -> Vec<Option<Option<Bytes>>> {
+    let mut seen = vec![None; keys.len()];
+    let keys: Vec<_> = keys.iter().map(|key| &key[..]).collect();
+    view.peek(&keys, &mut |at, value| {
+        assert_eq!(seen[at].replace(value.map(Bytes::copy_from_slice)), None);
+    });
+    seen
+}
+
+#[test]
+fn a_peek_skips_separated_values_and_cold_rows() {
+    let scratch = Scratch::new("peek");
+    let mut engine = scratch.open_without_merges(options());
+    put(&mut engine, 5_000, Some(large(0))).unwrap();
+    flush(&mut engine, batch(0..4_000, text));
+    let keys = [0, 5_000, 4_500].map(key);
+    keys.iter().for_each(|key| _ = engine.get(key).unwrap());
+    close_files(&engine);
+    assert_eq!(peeked(&engine, &keys), [Some(text(0)), None, Some(None)]);
+    assert_eq!(peeked(&engine, &[key(2_000)]), [None]);
+}
+
+/// A bulk load looks up each of its keys, and must not read or cache blocks for that.
+#[test]
+fn new_keys_are_rejected_by_the_filters_of_all_runs() {
+    let scratch = Scratch::new("absent");
+    let mut engine = scratch.open_without_merges(options());
+    for run in 0..12 {
+        flush(&mut engine, batch((0..2_000).map(|n| 20 * n + run), text));
+        if run == 5 {
+            rewrite(&engine);
+        }
+    }
+    let keys: Vec<_> = (0..40_000).filter(|n| n % 20 >= 12).map(key).collect();
+    let before = engine.figures().cache_misses;
+    assert!(keys.iter().all(|key| engine.get(key).unwrap().is_none()));
+    // With 10 bits for each key there would be over a hundred.
+    let false_positives = engine.figures().cache_misses - before;
+    assert!(false_positives < 25, "{false_positives}");
+    close_files(&engine);
+    assert!(peeked(&engine, &keys).iter().all(|seen| *seen == Some(None)));
+}
+
 #[test]
 fn a_cold_try_is_postponed_until_a_read_has_waited() {
     let scratch = Scratch::new("cold");
@@ -111,6 +155,7 @@ fn all_layers_read_as_an_ordered_map_with_any_cache() {
         });
         let (mut dice, mut model) = (SplitMix64::new(cache_bytes), BTreeMap::new());
         let key = |n: u64| Bytes::from(format!("{:16}{n:06}", n / 3_000));
+        let mut earlier = (engine.snapshot(), model.clone());
         for round in 0..6 {
             let changes: Vec<_> = (0..16_000 >> round)
                 .map(|n| (key(dice.below(20_000)), text(n).filter(|_| n % 4 > 0)))
@@ -136,6 +181,25 @@ fn all_layers_read_as_an_ordered_map_with_any_cache() {
                 wanted.reverse();
                 assert_eq!(all(engine.scan_reverse(&start, &end)).unwrap(), wanted);
                 assert_eq!(engine.get(&end).unwrap(), model.get(&end).cloned().flatten());
+            }
+            let keys: Vec<_> = (0..300).map(|_| key(dice.below(20_100))).collect();
+            let deletes: Vec<_> = keys[..20].iter().map(|key| (key.clone(), None)).collect();
+            let (snapshot, then) = std::mem::replace(&mut earlier, (engine.snapshot(), model.clone()));
+            model.extend(deletes.clone());
+            engine.write(WriteBatch { changes: deletes }).unwrap();
+            for (view, model) in [
+                (&engine as &dyn View, &model),
+                (&snapshot, &then),
+                (&earlier.0, &earlier.1),
+            ] {
+                keys.iter().for_each(|key| _ = view.get(key).unwrap());
+                for (key, seen) in keys.iter().zip(peeked(view, &keys)) {
+                    let is_skipped = seen.is_none() && cache_bytes < MIB;
+                    assert!(
+                        is_skipped || seen == Some(model.get(key).cloned().flatten()),
+                        "{key:?}"
+                    );
+                }
             }
             let figures = engine.figures();
             assert!(

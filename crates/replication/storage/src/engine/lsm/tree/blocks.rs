@@ -1,10 +1,9 @@
 //! A list of a table's blocks, with a cache slot for each. This is how an index block is held in memory.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, RwLock, RwLockReadGuard};
 
 use lsm_tree::table::block::BlockType;
-use lsm_tree::table::filter::block::FilterBlock;
 use lsm_tree::table::{Block, BlockHandle, IndexBlock};
 
 use super::cache::{Cache, Class, Holder};
@@ -63,6 +62,13 @@ impl<T: Cached> Blocks<T> {
         self.slots[at].handle
     }
 
+    /// The block if it is cached. It stays cached while the guard lives; a thread may hold several for one block.
+    #[inline]
+    pub(super) fn lock(&self, at: usize) -> RwLockReadGuard<'_, Option<T>> {
+        self.slots[at].was_read.store(true, Relaxed);
+        read(&self.slots[at].block)
+    }
+
     /// Calls `look` on a block if it is cached.
     #[inline]
     pub(super) fn cached<R>(&self, at: usize, look: impl FnOnce(&T) -> R) -> Option<R> {
@@ -112,6 +118,9 @@ impl<T: Cached> Blocks<T> {
     #[cold]
     fn load(self: &Arc<Self>, at: usize, file: &TableFile, disk: Disk) -> Result<T, EngineError> {
         let block = self.read(at, file, disk)?;
+        if T::TYPE == BlockType::Data && disk == Disk::Wait && self.cache.fits_all_tables() {
+            file.read_around(self.handle(at));
+        }
         let (class, bytes) = (block.class(), block.bytes() as u64);
         if bytes <= self.cache.share(class)
             && let Ok(mut place) = self.slots[at].block.try_write()
@@ -171,17 +180,5 @@ impl<T: Cached> Cached for Arc<Blocks<T>> {
 
     fn bytes(&self) -> usize {
         size_of::<Blocks<T>>() + self.last_keys.bytes() + size_of_val(&*self.slots) + self.after.len()
-    }
-}
-
-impl Cached for FilterBlock {
-    const TYPE: BlockType = BlockType::Filter;
-
-    fn decode(block: Block, _: &[u8], _: &Arc<Cache>) -> Self {
-        Self::new(block)
-    }
-
-    fn bytes(&self) -> usize {
-        self.size()
     }
 }

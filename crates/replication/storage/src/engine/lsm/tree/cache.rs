@@ -44,6 +44,8 @@ struct Clock {
 pub(super) struct Cache {
     capacity: u64,
     clocks: [Clock; 3],
+    /// The size of all current tables.
+    pub(super) table_bytes: AtomicU64,
     pub(super) hits: Padded<AtomicU64>,
     pub(super) misses: AtomicU64,
     pub(super) postponed: AtomicU64,
@@ -81,6 +83,12 @@ impl Cache {
             Class::Large => LARGE_BYTES_MAX.min(for_data / 2),
             Class::Rows => for_data.saturating_sub(self.bytes(Class::Large)),
         }
+    }
+
+    /// Whether the tables are no larger than the cache. Reading more than was asked for is then cheap: the page cache
+    /// has room for it, and the excess is bounded by their size.
+    pub(super) fn fits_all_tables(&self) -> bool {
+        self.table_bytes.load(Relaxed) <= self.capacity
     }
 
     /// Whether there is space to preload more filters and indexes.

@@ -9,11 +9,13 @@ use lsm_tree::table::{Block, BlockHandle};
 use lsm_tree::{CompressionType, DescriptorTable, GlobalTableId, Table};
 
 use super::failed;
-use crate::disk::read_if_cached;
+use crate::disk::{begin_to_read, read_if_cached};
 use crate::engine::EngineError;
 
 /// Verifying and decoding a larger block takes too long for a non-blocking read.
 const QUICK_BYTES_MAX: u32 = 128 << 10;
+/// The size and alignment of what `read_around` requests. A disk reads it in little more time than one block.
+const AROUND_BYTES: u64 = 128 << 10;
 
 /// Whether a read may wait for the disk when a block is not in memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,6 +62,13 @@ impl TableFile {
             return Err(self.failed(format_args!("damaged at byte {}", *at.offset())));
         }
         Ok(block)
+    }
+
+    /// Starts to load the neighbors of a block into the page cache, so that reads of them need not wait for the disk.
+    pub(super) fn read_around(&self, at: BlockHandle) {
+        if let Some(file) = self.open.access_for_table(&self.id) {
+            begin_to_read(&file, *at.offset() / AROUND_BYTES * AROUND_BYTES, AROUND_BYTES);
+        }
     }
 
     /// Reads a block from the page cache. Opening the file and reporting corruption are left to the blocking read.

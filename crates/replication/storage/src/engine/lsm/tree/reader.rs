@@ -5,11 +5,11 @@ use std::sync::Arc;
 use lsm_tree::Table;
 use lsm_tree::table::BlockHandle;
 use lsm_tree::table::block::BlockType;
-use lsm_tree::table::filter::block::FilterBlock;
 
 use super::blocks::{Blocks, Cached};
 use super::cache::Cache;
 use super::file::{Disk, TableFile};
+use super::filter::{Filter, QUICK_PROBES};
 use super::rows::Rows;
 use crate::engine::EngineError;
 
@@ -19,7 +19,7 @@ pub(super) type Part = Arc<Blocks<Rows>>;
 /// Reads one table. In the lower levels its filter and index are partitioned; elsewhere each counts as a single
 /// partition.
 pub(super) struct Reader {
-    filter: Arc<Blocks<FilterBlock>>,
+    pub(super) filter: Arc<Blocks<Filter>>,
     pub(super) index: Arc<Blocks<Part>>,
     pub(super) file: TableFile,
 }
@@ -60,29 +60,10 @@ impl Reader {
     }
 
     /// Like [`Self::get`], but skips the filter. Returns `None` unless the key's block is cached.
-    pub(super) fn get_cached<T>(
-        &self,
-        key: &[u8],
-        hash: u64,
-        take: impl Fn(Option<&[u8]>) -> T,
-    ) -> Option<Option<T>> {
+    fn get_cached<T>(&self, key: &[u8], hash: u64, take: impl Fn(Option<&[u8]>) -> T) -> Option<Option<T>> {
         self.index.cached(self.index.last_keys.seek(key)?, |part| {
             part.cached(part.last_keys.seek(key)?, |rows| rows.get(key, hash).map(take))
         })?
-    }
-
-    /// Checks the table's key range and Bloom filter.
-    fn may_have(&self, key: &[u8], hash: u64, disk: Disk) -> Result<bool, EngineError> {
-        if key < self.first_key() {
-            return Ok(false);
-        }
-        let Some(at) = self.filter.last_keys.seek(key) else {
-            return Ok(key <= self.last_key());
-        };
-        let answer = self
-            .filter
-            .with(at, &self.file, disk, |filter| filter.maybe_contains_hash(hash))?;
-        answer.map_err(|error| self.file.failed(error))
     }
 
     /// If the table has the key, applies `take` to its value, which is `None` for a tombstone.
@@ -93,8 +74,21 @@ impl Reader {
         disk: Disk,
         take: impl Fn(Option<&[u8]>) -> T,
     ) -> Result<Option<T>, EngineError> {
-        if !self.may_have(key, hash, disk)? {
+        if key < self.first_key() {
             return Ok(None);
+        }
+        if let Some(at) = self.filter.last_keys.seek(key) {
+            // A cached block answers sooner than the rest of the probes.
+            let answer = self.filter.with(at, &self.file, disk, |filter| {
+                if !filter.may_have(hash, QUICK_PROBES) {
+                    return Some(None);
+                }
+                let cached = self.get_cached(key, hash, &take);
+                cached.or_else(|| (!filter.may_have(hash, usize::MAX)).then_some(None))
+            })?;
+            if let Some(found) = answer {
+                return Ok(found);
+            }
         }
         let Some(at) = self.index.last_keys.seek(key) else {
             return Ok(None);
