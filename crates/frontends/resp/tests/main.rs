@@ -22,3 +22,4 @@ mod sentinel_election;
 mod session_streams;
 mod stale_reads;
 mod tracking;
+mod unblocking;

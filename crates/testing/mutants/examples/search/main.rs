@@ -100,6 +100,9 @@ mod store {
 mod support;
 #[path = "../../../sim/tests/timing.rs"]
 mod timing;
+#[path = "../../../../frontends/resp/tests/unblocking.rs"]
+#[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
+mod unblocking;
 #[path = "../../../sim/tests/workers.rs"]
 mod workers;
 #[path = "../../../sim/tests/lab/zones.rs"]
@@ -163,6 +166,9 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             session_streams::run(seed);
             own_answers::run(seed);
             cross_shard::run(seed);
+            if seed.is_multiple_of(16) {
+                unblocking::unblock_in_each_phase();
+            }
         }),
         "workers" => component(&mut || match seed % 5 {
             0 => workers::send_late(),

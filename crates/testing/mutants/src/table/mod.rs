@@ -49,7 +49,7 @@ mod zones;
 /// - `scenes`: races of scripts, waits, messages and watches, `crates/testing/sim/tests/queues`
 /// - `schedulers`: most stores are down for long, `crates/testing/sim/tests/lab/schedulers.rs`
 /// - `sentinel`: the election of the Sentinels' master, `crates/frontends/resp/tests/sentinel_election.rs`
-/// - `sessions`: clients' sessions without sockets, `crates/frontends/resp/tests/session_streams.rs`, `cross_shard.rs` and `own_answers.rs`
+/// - `sessions`: clients' sessions without sockets, `crates/frontends/resp/tests/session_streams.rs`, `cross_shard.rs`, `own_answers.rs` and `unblocking.rs`
 /// - `timing`: a node with other timing than the rest, `crates/testing/sim/tests/timing.rs`
 /// - `workers`: a store's workers and their logs, `crates/testing/sim/tests/workers.rs` and `crates/replication/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/testing/sim/tests/lab/zones.rs`

@@ -245,6 +245,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         area: "waits",
+        name: "unblock-misses-a-write-in-flight",
+        breaks: "CLIENT UNBLOCK: a command whose write then finds nothing goes on waiting",
+        suite: "sessions",
+        check: "an unblocked command ends",
+        file: "crates/frontends/resp/src/commands/blocking/mod.rs",
+        original: "else { `self.leave(ctx)`; } true",
+        replacement: "if self.only_waits() { self.leave(ctx) }",
+    },
+    Mutant {
+        area: "waits",
         name: "timeout-without-settling",
         breaks: "W3: a repeat says that there was nothing while an earlier attempt may still pop",
         suite: "scenes",

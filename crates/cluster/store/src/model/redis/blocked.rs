@@ -62,8 +62,6 @@ pub struct Blocked {
     /// When the command times out, by the driver's monotonic clock.
     until_us: u64,
     stage: Stage,
-    /// An XREADGROUP runs once before its first wait, to create its consumer.
-    has_waited: bool,
 }
 
 /// The timeout for a long poll that a leader should answer by `until_us` at the latest.
@@ -102,7 +100,6 @@ impl Blocked {
                 ms => now_us.saturating_add(ms.saturating_mul(1000)),
             },
             stage: Stage::Waiting,
-            has_waited: false,
         };
         let has_last_ids = blocked.ids().iter().any(|id| id == "$");
         let stage = if has_last_ids {
@@ -132,12 +129,6 @@ impl Blocked {
     #[must_use]
     pub fn is_taking(&self) -> bool {
         self.stage == Stage::Taking
-    }
-
-    /// Whether the command has been woken, and is taking its element.
-    #[must_use]
-    pub fn is_woken(&self) -> bool {
-        self.is_taking() && self.has_waited
     }
 
     /// Times the command out now. Returns the request that makes the leader end the wait and serve the next client.
@@ -203,7 +194,6 @@ impl Blocked {
 
     fn go(&mut self, stage: Stage, now_us: u64) -> BlockedStep {
         self.stage = stage;
-        self.has_waited |= stage == Stage::Waiting;
         let Wait { database, run, .. } = &self.wait;
         let body = match stage {
             Stage::Resolving => {

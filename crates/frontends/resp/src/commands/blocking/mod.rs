@@ -54,7 +54,9 @@ commands! {
     }
 }
 
-const UNBLOCKED: &[u8] = b"UNBLOCKED client unblocked via CLIENT UNBLOCK";
+/// The longest wait of a command that follows unanswered ones. The pipeline may hold such a wait back, and a request
+/// that cancels it may then reach the leader first, and find nothing to cancel.
+const PIPELINED_WAIT_MS: u32 = 250;
 
 /// The command that blocks a connection. No later command runs meanwhile.
 #[derive(Debug)]
@@ -274,8 +276,11 @@ impl ClientSession {
             BlockedStep::Ask {
                 body,
                 session,
-                timeout_ms,
+                mut timeout_ms,
             } => {
+                if !self.replies.is_head(entry_id) {
+                    timeout_ms = timeout_ms.map(|ms| ms.min(PIPELINED_WAIT_MS + Wait::GRACE_MS));
+                }
                 let (request, stream) = (Part::to_slot(slot, body), self.stream());
                 let requests = match self
                     .blocking
@@ -358,11 +363,12 @@ impl ClientSession {
             self.pipeline
                 .note_failure(blocking.entry_id, Footprint::ANY_WRITE, &outcome);
         }
-        let has_taken = matches!(&outcome, ClientOutcome::Done(Answer::Reply(reply)) if !reply.is_nil());
-        let outcome = if blocking.is_refused && !has_taken {
-            ClientOutcome::Done(Answer::Reply(Reply::of(|reply| reply.error(UNBLOCKED))))
-        } else {
-            outcome
+        // Only a timeout becomes the error. It must hide neither an element, nor that one may have been taken.
+        let outcome = match outcome {
+            ClientOutcome::Done(Answer::Reply(reply)) if blocking.is_refused && reply.is_nil() => {
+                ClientOutcome::Done(unblocked())
+            }
+            outcome => outcome,
         };
         let entry = (Shape::Plain, protocol, slot, is_write || is_refused_write);
         self.complete_single(blocking.entry_id, entry, outcome, ctx);
@@ -425,22 +431,34 @@ impl ClientSession {
     }
 
     /// Handles a CLIENT UNBLOCK from another client. Returns whether this connection was blocked.
+    ///
+    /// A command whose write is in flight counts as blocked too, because it would wait again if that write finds
+    /// nothing. If the write takes an element, the client gets it.
     pub(crate) fn unblock(&mut self, with_error: bool, ctx: &mut ClientContext<'_>) -> bool {
-        // A command that has yet to begin its first wait counts as blocked, or it would wait on after this call.
-        let is_woken = |on: &BlockedOn| matches!(on, BlockedOn::Keys(blocked) if blocked.is_woken());
-        let Some(blocking) = self.blocking.as_mut().filter(|blocking| !is_woken(&blocking.on)) else {
+        let Some(blocking) = &mut self.blocking else {
             return false;
         };
         blocking.is_refused = with_error;
         if let BlockedOn::Replicas(replicas) = &blocking.on {
-            let known = (replicas.answer)(ctx.node.replicas_of_acknowledged() as i64);
-            self.end_blocking(ClientOutcome::Done(known), (0, false), ctx);
+            let answer = if with_error {
+                unblocked()
+            } else {
+                (replicas.answer)(ctx.node.replicas_of_acknowledged() as i64)
+            };
+            self.end_blocking(ClientOutcome::Done(answer), (0, false), ctx);
             self.advance(ctx);
         } else {
             self.leave(ctx);
         }
         true
     }
+}
+
+/// The reply to a command that CLIENT UNBLOCK has ended with an error.
+fn unblocked() -> Answer {
+    Answer::Reply(Reply::of(|reply| {
+        reply.error(b"UNBLOCKED client unblocked via CLIENT UNBLOCK")
+    }))
 }
 
 /// `WAIT numreplicas timeout`
