@@ -15,6 +15,7 @@ mod full_disk;
 mod newer_commands;
 mod ordered;
 mod own_answers;
+mod pushes;
 mod resp_parity;
 mod resp_parity_random;
 mod resp_parity_types;

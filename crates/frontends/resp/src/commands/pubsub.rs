@@ -16,11 +16,10 @@ use quorate_store::{Audience, ReadFrom, RequestId, RouteMode, ShardRoute};
 
 use super::table::CommandSpec;
 use super::{Handler, commands, data, permissions};
-use crate::connection::reply_queue::Entry;
 use crate::connection::scatter_gather::Gather;
 use crate::connection::{ClientContext, ClientSession, Part, PendingAction};
 use crate::failure::{self, Failure, Handled};
-use crate::wire::{Args, Protocol, Writer, encoded};
+use crate::wire::{Args, Protocol, Writer};
 
 commands! {
     for Handler { group: "pubsub" }
@@ -99,9 +98,6 @@ commands! {
     }
 }
 
-/// A subscriber is disconnected if a message arrives while more than this many bytes wait to be sent to it.
-pub const SUBSCRIBER_BYTES_MAX: usize = 32 << 20;
-
 /// The estimated memory of a subscription without its name, on this node and on each other one.
 const SUBSCRIPTION_BYTES: usize = 512;
 
@@ -116,9 +112,6 @@ pub(crate) struct Subscriptions {
     patterns: usize,
     sharded: usize,
     bytes: usize,
-    /// The entry of the reply queue that no message may overtake: an earlier message, or the confirmation of a
-    /// subscription.
-    barrier: Option<u32>,
     /// The replies of a SUBSCRIBE wait in the reply queue, after the entry of its pending action.
     is_confirming: bool,
     /// A change of `notify-keyspace-events` waits for its confirmation.
@@ -251,45 +244,6 @@ impl ClientSession {
         });
     }
 
-    /// Whether so much output waits that no more messages may be pushed to the client.
-    pub(crate) fn is_backlogged(&self) -> bool {
-        let after_exec = self
-            .remainder
-            .as_ref()
-            .map_or(0, |remainder| remainder.pushed_bytes());
-        self.output.len() + self.replies.bytes() + after_exec > SUBSCRIBER_BYTES_MAX
-    }
-
-    /// Writes an out-of-band message. Returns false if the client has fallen too far behind.
-    pub(crate) fn push(&mut self, write: impl FnOnce(&mut Writer<'_>)) -> bool {
-        if self.is_backlogged() {
-            return false;
-        }
-        let protocol = self.protocol;
-        if let Some(later) = self.after_exec() {
-            write(&mut Writer::new(later, protocol));
-            return true;
-        }
-        // The message may overtake the replies in flight, unless one of them is partly sent or is a barrier.
-        if matches!(self.replies.head(), Some(Entry::Long(_)))
-            || self
-                .subscriptions
-                .barrier
-                .is_some_and(|entry_id| self.replies.has(entry_id))
-        {
-            let message = encoded(self.protocol, write);
-            let bytes = message.len();
-            let number = self.replies.push(Entry::Encoded(message));
-            self.replies.add_bytes(number, bytes);
-            self.subscriptions.barrier = Some(number);
-        } else {
-            self.subscriptions.barrier = None;
-            write(&mut Writer::new(self.output.tail(), self.protocol));
-            self.output.end_reply();
-        }
-        true
-    }
-
     /// Whether only subscribers' commands are allowed. That is so in RESP2, which cannot tell a message from a reply.
     pub(crate) fn is_in_subscriber_mode(&self) -> bool {
         !self.subscriptions.is_empty() && self.protocol == Protocol::Resp2
@@ -392,7 +346,6 @@ fn subscribe(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'
     }
     // The replies wait until the cluster knows of the subscriptions (E4). The driver runs `Confirm` after the
     // `Subscription` actions.
-    session.subscriptions.barrier = Some(session.replies.next());
     session.subscriptions.is_confirming = true;
     session.send_pending_action(|id| PendingAction::Confirm { id });
     for topic in topics(args, kind) {

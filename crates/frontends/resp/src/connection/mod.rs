@@ -9,6 +9,7 @@
 //! | The handler replies at once, or makes requests to the store or the driver. | `sending`, `fast_path`, `scatter_gather`, `pending_action` |
 //! | A request is held back if it must follow one for another slot. | `pipeline` |
 //! | Outcomes arrive in any order, and become replies in the order of the commands. | `completion`, `reply_queue`, `reply`, `output` |
+//! | Messages that have arrived meanwhile follow the reply. | `pushes` |
 //! | The command is counted, and logged if it is administrative. | `statistics`, `audit` |
 //!
 //! The commands of one connection take effect in order within each slot: their requests name the connection as their stream,
@@ -30,6 +31,7 @@ pub(crate) mod output;
 pub(crate) mod part;
 pub(crate) mod pending_action;
 pub(crate) mod pipeline;
+pub(crate) mod pushes;
 pub(crate) mod reply;
 pub(crate) mod reply_queue;
 pub(crate) mod routing;

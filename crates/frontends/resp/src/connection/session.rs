@@ -16,6 +16,7 @@ use super::input::{Input, Stage};
 use super::numbering::Numbering;
 use super::order::Order;
 use super::output::Output;
+use super::pushes::Pushes;
 use super::reply_queue::{Entry, ReplyQueue};
 use super::routing::Routing;
 use super::{PendingAction, audit, auth, pipeline, statistics};
@@ -50,6 +51,7 @@ pub struct ClientSession {
     pub(crate) slots_to_validate: validated_read::SlotsToValidate,
     pub(crate) flow: FlowControl,
     pub(crate) replies: ReplyQueue,
+    pub(crate) pushes: Pushes,
     pub(crate) output: Output,
     pub(crate) executing: Executing,
     /// Set between MULTI and EXEC.
@@ -103,6 +105,7 @@ impl ClientSession {
             slots_to_validate: validated_read::SlotsToValidate::default(),
             flow: FlowControl::default(),
             replies: ReplyQueue::default(),
+            pushes: Pushes::default(),
             output: Output::default(),
             executing: Executing::default(),
             transaction: None,

@@ -196,7 +196,7 @@ impl ClientSession {
     }
 
     /// Removes the head of the reply queue, whose reply was written to the output from `start` on. Audits and counts
-    /// that reply, drops it if it is muted, and sends the invalidations that waited for it.
+    /// that reply, drops it if it is muted, and sends the messages and invalidations that waited for it.
     #[inline]
     pub(crate) fn pop_replied(&mut self, start: usize) {
         self.audit_replied(start);
@@ -208,6 +208,9 @@ impl ClientSession {
             && has_failed
         {
             counters.add(Counter::Failed, 1);
+        }
+        if !self.pushes.is_empty() {
+            self.release_pushes();
         }
         if self.tracking.is_some() {
             self.release_invalidations();

@@ -14,7 +14,7 @@ use super::{Diagnosis, lock, redaction};
 use crate::commands::{Handler, commands, table};
 use crate::connection::{ClientContext, ClientSession};
 use crate::failure::{Failure, Handled};
-use crate::wire::{Args, Writer};
+use crate::wire::Args;
 
 commands! {
     for Handler { group: "server" }
@@ -117,21 +117,12 @@ impl ClientSession {
         };
         let login = self.login_state.login.as_ref();
         let is_allowed = login.is_some_and(|login| login.user().authorize(&request).is_ok());
-        if !is_allowed || self.is_backlogged() {
-            return false;
-        }
-        let write = |writer: &mut Writer<'_>| {
-            String::from_utf8_lossy(feed)
-                .lines()
-                .for_each(|line| writer.simple(line))
-        };
-        let protocol = self.protocol;
-        match self.after_exec() {
-            Some(later) => write(&mut Writer::new(later, protocol)),
-            None => self.reply(write),
-        }
-        self.output.end_reply();
-        true
+        is_allowed
+            && self.push(|writer| {
+                String::from_utf8_lossy(feed)
+                    .lines()
+                    .for_each(|line| writer.simple(line))
+            })
     }
 }
 

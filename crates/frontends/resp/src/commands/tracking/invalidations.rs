@@ -197,7 +197,7 @@ impl ClientSession {
     pub(crate) fn release_invalidations(&mut self) {
         // The output of a session (a connection's state) that has ended may stop within a reply.
         while !self.ended()
-            && self.after_exec().is_none()
+            && !self.is_replying_to_exec()
             && let Some(tracking) = &mut self.tracking
         {
             let is_blocked = matches!(self.replies.head(), Some(Entry::Blocked(_)));

@@ -9,7 +9,6 @@
 
 use std::collections::VecDeque;
 
-use bytes::BytesMut;
 use quorate_proto::{Answer, Elements, Reply};
 use quorate_store::ClientOutcome;
 
@@ -27,8 +26,6 @@ pub(crate) struct Remainder {
     /// The shards' replies that are not written yet. `None` until they arrive, and if the transaction has not run.
     replies: Option<Elements>,
     has_header: bool,
-    /// Encoded messages for the client that must follow the reply.
-    pushed: BytesMut,
     /// A CLIENT REPLY SKIP has run, which applies to the command after EXEC.
     skips_next: bool,
     /// The shards have run commands that follow a CLIENT TRACKING, so their keys may not be tracked.
@@ -57,7 +54,6 @@ impl Remainder {
             steps: all.iter().map(step).collect(),
             replies: None,
             has_header: false,
-            pushed: BytesMut::new(),
             skips_next: false,
             has_untracked_reads: after_tracking.any(|queued| queued.prepared.is_some()),
         }
@@ -67,11 +63,6 @@ impl Remainder {
     pub(super) fn without_request(mut self) -> Self {
         self.replies = Some(Elements::default());
         self
-    }
-
-    /// The memory of the messages that wait.
-    pub(crate) fn pushed_bytes(&self) -> usize {
-        self.pushed.len()
     }
 }
 
@@ -93,13 +84,11 @@ impl ClientSession {
         true
     }
 
-    /// While the reply to EXEC is incomplete, the buffer for messages that must follow it.
-    pub(crate) fn after_exec(&mut self) -> Option<&mut BytesMut> {
-        let remainder = self
-            .remainder
-            .as_mut()
-            .filter(|remainder| remainder.replies.is_some())?;
-        Some(&mut remainder.pushed)
+    /// Whether the reply to EXEC is being written, so that messages must wait for its end.
+    pub(crate) fn is_replying_to_exec(&self) -> bool {
+        self.remainder
+            .as_ref()
+            .is_some_and(|remainder| remainder.replies.is_some())
     }
 
     /// Does the next step of the remainder. Called in place of parsing a command, once the shards have answered.
@@ -158,7 +147,7 @@ impl ClientSession {
         if remainder.skips_next {
             self.replies.muting.skip_next();
         }
-        self.output.tail().extend_from_slice(&remainder.pushed);
+        self.release_pushes();
         self.track_after_exec(remainder.has_untracked_reads);
         self.output.end_reply();
     }

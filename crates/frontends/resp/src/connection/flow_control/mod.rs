@@ -146,6 +146,7 @@ impl ClientSession {
             + self.output.len()
             + self.queued_bytes()
             + self.subscriptions.bytes()
+            + self.pushes.bytes()
             + self.tracking.as_ref().map_or(0, |tracking| tracking.bytes())
     }
 

@@ -1,0 +1,82 @@
+//! The place of pub/sub messages among the replies of a RESP3 client.
+
+use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Reply, Topic, TopicKind};
+use quorate_resp::Message;
+use quorate_store::ClientOutcome;
+
+use crate::client_support::{FakeStore, Harness, view};
+
+const MESSAGE: &str = ">3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nm\r\n";
+
+fn subscribe() -> (Harness, FakeStore) {
+    let mut view = view(&[0]);
+    view.cluster_version = CLUSTER_VERSION_MAX;
+    let (mut store, mut client) = (FakeStore::new(view.routes.clone()), Harness::new(view, 1));
+    client.ask(&mut store, "HELLO 3\r\nSUBSCRIBE c");
+    (client, store)
+}
+
+fn deliver(client: &mut Harness, payload: &[u8]) -> bool {
+    client.session.deliver(Message {
+        topic: &Topic {
+            kind: TopicKind::Channel,
+            name: "c".into(),
+        },
+        channel: b"c",
+        payload,
+        until_ms: u64::MAX,
+    })
+}
+
+#[test]
+fn a_message_follows_the_replies_under_way_and_precedes_later_ones() {
+    for (commands, before, reply) in [
+        ("PUBLISH c m", "", ":0\r\n"),
+        ("MULTI;PUBLISH c m;EXEC", "+OK\r\n+QUEUED\r\n", "*1\r\n:0\r\n"),
+        ("CLIENT REPLY SKIP;PUBLISH c m", "", ""),
+    ] {
+        let (mut client, mut store) = subscribe();
+        client.line(&commands.replace(';', "\r\n"));
+        assert!(deliver(&mut client, b"m"));
+        assert_eq!(client.output(), before);
+        assert_eq!(
+            client.ask(&mut store, "PING"),
+            format!("{reply}{MESSAGE}+PONG\r\n")
+        );
+        assert!(deliver(&mut client, b"m"));
+        assert_eq!(client.output(), MESSAGE);
+    }
+}
+
+#[test]
+fn a_message_does_not_wait_for_a_blocked_command() {
+    let long = "v".repeat(200_000);
+    for value in ["v", &long] {
+        let (mut client, _) = subscribe();
+        client.line("LINDEX l 0\r\nBLPOP l 0");
+        let read = client.take().remove(0);
+        let reply = Reply::of(|reply| reply.bulk(value.as_bytes()));
+        assert!(deliver(&mut client, b"m"));
+        client.complete(&read, ClientOutcome::Done(Answer::Reply(reply)));
+        // A long reply is written in slices, as the client reads it.
+        assert!(deliver(&mut client, b"m"));
+        let mut output = String::new();
+        for _ in 0..10 {
+            output += &client.output();
+            client.send(b"");
+        }
+        assert!(output == format!("${}\r\n{value}\r\n{MESSAGE}{MESSAGE}", value.len()));
+    }
+}
+
+#[test]
+fn messages_that_wait_take_bounded_memory() {
+    let (mut client, _) = subscribe();
+    client.line("PUBLISH c m");
+    let payload = vec![b'm'; 1 << 20];
+    assert_eq!(
+        (0..100).take_while(|_| deliver(&mut client, &payload)).count(),
+        32
+    );
+    assert!(client.session.held() > 32 << 20);
+}
