@@ -27,6 +27,7 @@ mod command;
 mod control;
 mod controller_answers;
 mod cross_shard;
+mod double;
 mod feature;
 mod heartbeat;
 mod key_events;
@@ -74,6 +75,7 @@ pub use controller_answers::{
     encode_store_rows, encode_stores,
 };
 pub use cross_shard::{CrossShard, Decide, Work};
+pub use double::double;
 pub use feature::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature, RedisVersion};
 pub use heartbeat::{
     HEARTBEAT_SHARDS_MAX, Heartbeat, HeartbeatAnswer, ORDERS_MAX, Order, ShardHeartbeat, ShardRow,
@@ -110,7 +112,7 @@ pub use registration::{
     StoreRecord, ZONE, are_labels,
 };
 pub use relay::{CircuitBody, CircuitHello, CircuitMessage, SendOrder};
-pub use reply::{Elements, OpenArray, Reply, ReplyCursor, ReplyWriter, Resp, Token, double, put_number_line};
+pub use reply::{Elements, OpenArray, Reply, ReplyCursor, ReplyWriter, Resp, Token, put_number_line};
 pub use roles::Roles;
 pub use safe_point::{SafePoint, SafePointCommand, SafePointHold};
 pub use sentinel::{MasterClaim, SentinelHello};

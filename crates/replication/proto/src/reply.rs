@@ -10,6 +10,7 @@ use crate::DecodeError;
 #[cfg(test)]
 use crate::codec::Page;
 use crate::codec::{Fixed, Reader, Wire, put_bytes, wire};
+use crate::double::double;
 
 const BULK: u8 = 4;
 
@@ -336,32 +337,6 @@ fn string(out: &mut impl BufMut, kind: u8, bytes: &[u8]) {
     out.put_slice(b"\r\n");
 }
 
-/// A number with the fewest digits that parse back to it, laid out as Redis 7.2 and later do.
-#[must_use]
-pub fn double(number: f64) -> String {
-    /// Redis writes whole numbers up to this size without an exponent.
-    const WHOLE_MAX: f64 = (1u64 << 62) as f64;
-    if number.is_nan() {
-        return "nan".to_owned();
-    }
-    if number == 0.0 || number.is_infinite() {
-        return number.to_string();
-    }
-    if number.fract() == 0.0 && number.abs() <= WHOLE_MAX {
-        return (number as i64).to_string();
-    }
-    let scientific = format!("{number:e}");
-    let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
-    let exponent: i32 = exponent.parse().unwrap_or_default();
-    // Negative if the number ends with zeros before the point.
-    let decimals = mantissa.bytes().filter(u8::is_ascii_digit).count() as i32 - 1 - exponent;
-    if (-7..7).contains(&decimals) || exponent.abs() < 4 {
-        number.to_string()
-    } else {
-        format!("{mantissa}e{exponent:+}")
-    }
-}
-
 /// Writes a reply, token by token.
 #[derive(Debug)]
 pub struct ReplyWriter(Vec<u8>);
@@ -514,30 +489,6 @@ impl ReplyWriter {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn numbers_are_printed_as_by_redis() {
-        let table = [
-            (3.0, "3"),
-            (19.99, "19.99"),
-            (0.1 + 0.2, "0.30000000000000004"),
-            (-0.5, "-0.5"),
-            (1e18, "1000000000000000000"),
-            (1e19, "1e+19"),
-            (1.234_567_890_123e19, "12345678901230000000"),
-            (1.5e300, "1.5e+300"),
-            (0.000_001, "0.000001"),
-            (0.000_000_1, "1e-7"),
-            (0.001_234_567_8, "0.0012345678"),
-            (12_345.123_456_7, "1.23451234567e+4"),
-            (f64::INFINITY, "inf"),
-            (-0.0, "-0"),
-            (9_007_199_254_740_993.0, "9007199254740992"),
-        ];
-        for (number, text) in table {
-            assert_eq!(double(number), text);
-        }
-    }
 
     #[test]
     fn a_reply_is_written_in_both_versions() {

@@ -20,8 +20,6 @@ pub enum Rule {
     FullScan,
     /// A remaining time to live, which may differ by as much as the test has taken.
     TimeLeft,
-    /// See [`has_same_floats`].
-    Floats,
 }
 
 /// The rule for a command, or `None` if its replies must be equal byte for byte.
@@ -46,7 +44,6 @@ pub fn rule_of(name: &str) -> Option<Rule> {
                 "by membership" => Rule::Membership,
                 "by the full scan" => Rule::FullScan,
                 "within the time that has passed" => Rule::TimeLeft,
-                "as floats" => Rule::Floats,
                 other => panic!("no test compares {other}"),
             };
             rules.extend(cells[2].split(' ').map(|name| (name.to_owned(), rule)));
@@ -80,10 +77,9 @@ fn shape(reply: &Reply) -> Reply {
     }
 }
 
-/// Whether two replies are equal, but for the last digits of numbers that parse to the same float. Redis's algorithm
-/// does not always find the shortest or closest of such texts: it writes 1e23 as `9.999999999999999e+22`.
-#[must_use]
-pub fn has_same_floats(ours: &Reply, theirs: &Reply) -> bool {
+/// Whether two pages of ZSCAN are equal, but for scores that Redis has written with 17 digits and we with fewer. It does
+/// so for a set that has ever been large, which we do not record.
+fn has_same_floats(ours: &Reply, theirs: &Reply) -> bool {
     let float = |reply: &Reply| std::str::from_utf8(reply.content()?).ok()?.parse::<f64>().ok();
     match (ours, theirs) {
         (Reply::Aggregate(our_header, ours), Reply::Aggregate(header, theirs)) => {
@@ -113,7 +109,6 @@ pub fn is_alike(name: &str, ours: &Reply, theirs: &Reply, age: Duration) -> bool
     ours == theirs
         || match (rule_of(name), ours, theirs) {
             (Some(Rule::Sorted(together)), ..) => sorted(ours, together) == sorted(theirs, together),
-            (Some(Rule::Floats), ..) => has_same_floats(ours, theirs),
             (Some(Rule::Membership), ..) => shape(ours) == shape(theirs),
             (Some(Rule::FullScan), Reply::Aggregate(_, ours), Reply::Aggregate(_, theirs)) => {
                 let together = if matches!(&*name.to_lowercase(), "hscan" | "zscan") {

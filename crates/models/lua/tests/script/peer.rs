@@ -6,7 +6,6 @@ use std::os::unix::net::UnixStream;
 
 use bytes::Bytes;
 use quorate_proto::{Reply, ReplyWriter, Resp, Token};
-use quorate_testing::parity::has_same_floats;
 use quorate_testing::{RedisServer, resp};
 
 use crate::Bench;
@@ -83,14 +82,9 @@ impl Pair {
         let [theirs, ours] = [theirs, ours.expect(source)].map(|reply| {
             let mut wire = Vec::new();
             reply.write(Resp::Two, &mut wire);
-            wire
+            wire.escape_ascii().to_string()
         });
-        let is_alike = has_same_floats(
-            &resp::Reply::read(&mut &ours[..]),
-            &resp::Reply::read(&mut &theirs[..]),
-        );
-        let [theirs, ours] = [theirs, ours].map(|wire| wire.escape_ascii().to_string());
-        if !is_alike {
+        if theirs != ours {
             self.differences.push(format!(
                 "{source} {args:?}\n  Redis: {theirs:.600}\n  ours:  {ours:.600}"
             ));

@@ -1,9 +1,10 @@
 //! Sorted set commands, compared with Redis.
 
 use bytes::Bytes;
+use quorate_proto::Resp;
 use quorate_random::Rng;
 
-use super::{command, compare, key, word};
+use super::{Beside, command, compare, key, line, word};
 
 pub(crate) const CASES: &[&str] = &[
     "zadd z 1 a 2 b 3 c 3.1 d",
@@ -201,4 +202,21 @@ pub(crate) fn generate(rng: &mut Rng) -> Vec<Bytes> {
 #[ignore = "needs Redis 8"]
 fn sorted_sets_are_those_of_redis() {
     compare(4, CASES, generate);
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
+fn scores_of_every_size_have_the_digits_of_redis() {
+    let (mut beside, mut rng) = (Beside::new(Resp::Two), Rng::new(7));
+    let random = std::iter::repeat_with(|| f64::from_bits(rng.below(2047 << 52))).take(10_000);
+    let powers_of_two = (1..2047).map(|biased| f64::from_bits(biased << 52));
+    let powers_of_ten = (-307..309).map(|power| format!("1e{power}").parse().unwrap());
+    let fractions = (1..5000).map(|divisor| 1e6 / f64::from(divisor));
+    let scores = Vec::from_iter(random.chain(powers_of_two).chain(powers_of_ten).chain(fractions));
+    for scores in scores.chunks(100) {
+        let members = scores.iter().enumerate();
+        let members = String::from_iter(members.map(|(at, score)| format!(" {score:e} m{at}")));
+        beside.run(&line(&format!("zadd z{members}")));
+        beside.run(&line("zpopmin z 100"));
+    }
 }
