@@ -208,20 +208,17 @@ fn each_side_restores_what_the_other_has_dumped() {
         for _ in 0..round * 3 {
             beside.run(&generate(&mut rng));
         }
-        // DUMP has no place for the active times of consumers.
-        let lasting = |ours: &mut Ours| {
-            let texts = Reply::read(&mut &ours.run(&whole, Resp::Two)[..]).texts();
-            Vec::from_iter(
-                texts
-                    .windows(2)
-                    .filter(|pair| pair[0] != "active-time")
-                    .map(|pair| pair[1].clone()),
-            )
-        };
-        let before = lasting(&mut beside.ours);
+        let described = |ours: &mut Ours| Reply::read(&mut &ours.run(&whole, Resp::Two)[..]).texts();
+        // DUMP has no place for a consumer's active time, so it becomes the time at which the consumer was seen.
+        let mut expected = described(&mut beside.ours);
+        for at in 1..expected.len() {
+            if expected[at] == "active-time" {
+                expected[at + 1] = expected[at - 1].clone();
+            }
+        }
         let ours = payload(&beside.ours.run(&dump, Resp::Two)).unwrap();
         assert_eq!(beside.ours.run(&restore("{k}0", ours), Resp::Two), b"+OK\r\n");
-        assert!(lasting(&mut beside.ours) == before);
+        assert!(described(&mut beside.ours) == expected);
     }
 }
 
