@@ -97,7 +97,7 @@ pub use changed_keys::changed_keys;
 pub use collections::check_tree;
 pub use commands::{Part, part};
 pub use counts::KeyCounts;
-pub use encodings::feature_of_pair;
+pub use encodings::features::{changes_need_redis_8, feature_of_pair};
 pub use gc::cursor::SweepCursor;
 pub use gc::databases::{database_sweep, first_database_deadline};
 pub use gc::elements::element_sweeps;

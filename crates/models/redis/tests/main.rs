@@ -13,6 +13,7 @@ mod model;
 mod ops;
 mod raw;
 mod redis;
+mod row_features;
 mod scan;
 mod scripts;
 mod sessions;

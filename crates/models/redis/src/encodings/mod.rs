@@ -7,20 +7,16 @@
 //!
 //! Codes such as T3 name rules in `docs/internals/rules.md`.
 
+pub(crate) mod features;
 mod scan;
 mod sorted_sets;
 mod tombstones;
 
 use bytes::Bytes;
-use quorate_proto::Feature;
 use quorate_storage::engine::EngineError;
 
 use crate::keys::Keys;
-use crate::layout::value::{BY_WALL_CLOCK, HAS_TYPE, type_and_payload};
-use crate::layout::{
-    self, DATA, GENERATIONS, Generations, Kind, PREPARED, Stored, WHOLE_BYTES_MAX, WITH_DEADLINES, Walk,
-    unsharded,
-};
+use crate::layout::{self, Generations, Kind, Stored, WHOLE_BYTES_MAX, Walk, unsharded};
 use crate::txn::Txn;
 
 pub use crate::layout::walk::Stage;
@@ -108,41 +104,4 @@ pub fn note_batch(
         Walk::repeat(txn, generations)?;
     }
     Ok(has_new)
-}
-
-/// The feature that a cluster must have enabled if it holds this row.
-#[must_use]
-pub fn feature_of_pair(key: &[u8], value: &Bytes) -> Option<Feature> {
-    let kind = *key.first()?;
-    // This is the progress of the conversion. The other row of this kind is a single number.
-    if kind == GENERATIONS && value.len() > size_of::<u64>() {
-        return Some(Feature::LargeKeys);
-    }
-    if [DATA, unsharded::KEY].contains(&kind) {
-        if Stored::decode(value).is_ok_and(|stored| is_new(&stored)) {
-            return Some(Feature::LargeKeys);
-        }
-        match type_and_payload(value) {
-            Some([of, ..]) if *of == Kind::Stream as u8 => return Some(Feature::Queues),
-            Some([_, WITH_DEADLINES, ..]) => return Some(Feature::FieldDeadlines),
-            _ => {}
-        }
-    }
-    if kind == PREPARED {
-        return Some(Feature::CrossShard);
-    }
-    if kind == unsharded::COUNT {
-        return Some(Feature::LargeKeys);
-    }
-    if unsharded::KINDS.contains(&kind) {
-        return Some(Feature::Databases);
-    }
-    let flags = *value.first().filter(|_| kind == DATA)?;
-    if flags & HAS_TYPE != 0 {
-        Some(Feature::DataTypes)
-    } else if flags & BY_WALL_CLOCK != 0 {
-        Some(Feature::WallClockDeadlines)
-    } else {
-        None
-    }
 }

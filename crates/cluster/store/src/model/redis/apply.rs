@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use quorate_model_redis::watches::{Hidden, Lookups};
 use quorate_model_redis::{self as kv, EntryTime, Generations, Keys};
-use quorate_proto::{Answer, Op, Ran};
+use quorate_proto::{Answer, Feature, Op, Ran};
 use quorate_raft::Role;
 use quorate_storage::engine::EngineError;
 
@@ -74,6 +74,9 @@ impl Redis {
     ) -> Result<Answer, EngineError> {
         self.generations = Generations::new(descriptor.sessions);
         batch.notes.extend(Hidden::of_effects(ran).map(Note::Hidden));
+        if kv::changes_need_redis_8(&ran.changes) {
+            batch.notes.push(Note::Needs(Feature::Redis8Behavior));
+        }
         if !ran.publications.is_empty() {
             batch.publish(ran.publications.clone());
         }

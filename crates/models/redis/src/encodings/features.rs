@@ -1,0 +1,90 @@
+//! Which cluster version a row needs.
+//!
+//! A store records the newest version that its data may depend on, so that an older release refuses the directory. A
+//! log entry usually names its version. Rows that come in a snapshot, as a script's effects or from the coordinator of
+//! cross-shard transactions do not, and may arrive before the store has heard of the switch.
+
+use bytes::Bytes;
+use quorate_proto::{Feature, Prepare, Publication};
+
+use super::is_new;
+use crate::collections::stream::{is_redis_8_payload, is_redis_8_row};
+use crate::layout::value::{BY_WALL_CLOCK, HAS_TYPE, type_and_payload};
+use crate::layout::{
+    COLLECTION_BYTES, DATA, ELEMENT, GENERATIONS, HEADER_BYTES, Kind, PREPARED, Stored, WITH_DEADLINES,
+    unsharded,
+};
+
+/// The feature that a cluster must have enabled if it holds this row.
+#[must_use]
+pub fn feature_of_pair(key: &[u8], value: &Bytes) -> Option<Feature> {
+    let kind = *key.first()?;
+    if needs_redis_8(kind, key.get(HEADER_BYTES..).unwrap_or_default(), value) {
+        return Some(Feature::Redis8Behavior);
+    }
+    // This is the progress of the conversion. The other row of this kind is a single number.
+    if kind == GENERATIONS && value.len() > size_of::<u64>() {
+        return Some(Feature::LargeKeys);
+    }
+    if [DATA, unsharded::KEY].contains(&kind) {
+        if Stored::decode(value).is_ok_and(|stored| is_new(&stored)) {
+            return Some(Feature::LargeKeys);
+        }
+        match type_and_payload(value) {
+            Some([of, ..]) if *of == Kind::Stream as u8 => return Some(Feature::Queues),
+            Some([_, WITH_DEADLINES, ..]) => return Some(Feature::FieldDeadlines),
+            _ => {}
+        }
+    }
+    if kind == PREPARED {
+        return Some(Feature::CrossShard);
+    }
+    if kind == unsharded::COUNT {
+        return Some(Feature::LargeKeys);
+    }
+    if unsharded::KINDS.contains(&kind) {
+        return Some(Feature::Databases);
+    }
+    let flags = *value.first().filter(|_| kind == DATA)?;
+    if flags & HAS_TYPE != 0 {
+        Some(Feature::DataTypes)
+    } else if flags & BY_WALL_CLOCK != 0 {
+        Some(Feature::WallClockDeadlines)
+    } else {
+        None
+    }
+}
+
+/// Whether changed rows, whose keys have no space (key prefix), need [`Feature::Redis8Behavior`].
+#[must_use]
+pub fn changes_need_redis_8(changes: &[(Bytes, Option<Bytes>)]) -> bool {
+    changes
+        .iter()
+        .any(|(row, value)| match (row.split_first(), value) {
+            (Some((kind, body)), Some(value)) => needs_redis_8(*kind, body, value),
+            _ => false,
+        })
+}
+
+/// `body` is the row's key after its kind and space.
+fn needs_redis_8(kind: u8, body: &[u8], value: &Bytes) -> bool {
+    let is_new_element = |name_at| {
+        body.get(name_at..)
+            .is_some_and(|name| is_redis_8_row(name, value))
+    };
+    match kind {
+        DATA | unsharded::KEY => match type_and_payload(value) {
+            Some([of, payload @ ..]) if *of == Kind::Stream as u8 => {
+                is_redis_8_payload(&value.slice_ref(payload))
+            }
+            _ => false,
+        },
+        ELEMENT => is_new_element(COLLECTION_BYTES),
+        unsharded::ELEMENT => is_new_element(unsharded::NUMBER_BYTES),
+        PREPARED => Prepare::decode(value).is_ok_and(|prepare| {
+            let is_new = |publication: &Publication| matches!(publication, Publication::FieldEvent { .. });
+            prepare.publications.iter().any(is_new)
+        }),
+        _ => false,
+    }
+}
