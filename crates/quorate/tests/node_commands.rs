@@ -19,7 +19,7 @@ fn open(cluster: &Cluster, node: usize) -> Line {
 
 /// Each command gets as many arguments as it needs, so most fail. What counts is whether the script may call it.
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn what_redis_allows_in_a_script_is_allowed() {
     let (cluster, redis) = (Cluster::alone(), RedisServer::start());
     let (mut ours, mut theirs) = (open(&cluster, 0), BufReader::new(redis.connect()));

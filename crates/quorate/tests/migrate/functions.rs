@@ -28,7 +28,7 @@ fn owners(client: &mut Client) -> String {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn libraries_go_along() {
     let (cluster, redis) = (
         Cluster::alone(),

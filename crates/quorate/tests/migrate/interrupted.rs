@@ -97,7 +97,7 @@ fn commands_run_once_and_in_order_through_kills_of_the_import_and_of_its_node() 
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn an_import_that_is_killed_within_a_large_collection_goes_on() {
     let cluster = Cluster::alone();
     let (source, back) = (Redis::start(&["--appendonly", "yes"]), Redis::start(&[]));

@@ -12,11 +12,22 @@ use super::run;
 use crate::support::{Cluster, ask, bulk, free_ports, quorate, until};
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn every_type_comes_from_redis_and_its_files_and_goes_back_in_every_form() {
+    go_there_and_back(&Redis::start(&[]), &Redis::start(&[]));
+}
+
+/// Debian's Redis 7.0 is the oldest that takes every export.
+#[test]
+#[ignore = "needs redis-server"]
+fn every_type_comes_from_redis_7_and_goes_back() {
+    let [source, back] = [(); 2].map(|()| Redis::start_of("redis-server", &[]));
+    go_there_and_back(&source, &back);
+}
+
+fn go_there_and_back(source: &Redis, back: &Redis) {
     // The smallest limit for a command, which no part may exceed.
     let cluster = Cluster::alone_with(&["--frame-bytes-max", "64KiB"]);
-    let (source, back) = (Redis::start(&[]), Redis::start(&[]));
     source.fill();
     source.run(&["SAVE", "ACL SETUSER reader on >pw ~* +@read +@connection +info"]);
     let reader = format!("redis://reader:pw@127.0.0.1:{}", source.port);
@@ -70,7 +81,7 @@ fn every_type_comes_from_redis_and_its_files_and_goes_back_in_every_form() {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn keys_that_exist_need_a_choice_and_what_is_left_out_is_named() {
     let cluster = Cluster::alone_with(&["--redis-mode", "single"]);
     let source = Redis::start(&["--databases", "20"]);
@@ -171,7 +182,7 @@ fn commands_keep_their_order_across_slots_and_databases() {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn all_masters_of_a_redis_cluster_are_read_unless_a_slot_is_half_moved() {
     let cluster = Cluster::alone();
     let buses: [u16; 2] = free_ports();
@@ -270,7 +281,7 @@ fn all_masters_of_a_redis_cluster_are_read_unless_a_slot_is_half_moved() {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn a_redis_is_reached_by_tls() {
     let cluster = Cluster::alone();
     for words in ["ca", "node 127.0.0.1", "client mover"] {

@@ -222,10 +222,7 @@ fn every_write_of_valkey() {
 #[ignore = "needs Redis 8"]
 fn an_array_is_named_and_the_other_keys_arrive() {
     let cluster = Cluster::alone();
-    let redis = Redis::start_of(
-        &std::env::var("QUORATE_REDIS_8").unwrap(),
-        &["--appendonly", "yes"],
-    );
+    let redis = Redis::start(&["--appendonly", "yes"]);
     let digest = text(&redis.run(&["SET a 1", "DIGEST a"]));
     redis.run(&[
         &format!("SET a 2 IFDEQ {digest}"),

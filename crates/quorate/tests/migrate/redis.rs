@@ -16,8 +16,9 @@ pub(crate) struct Redis {
 }
 
 impl Redis {
+    /// Starts the Redis 8 whose path is in `QUORATE_REDIS_8`.
     pub(crate) fn start(more: &[&str]) -> Self {
-        Self::start_of("redis-server", more)
+        Self::start_of(&std::env::var("QUORATE_REDIS_8").unwrap(), more)
     }
 
     pub(crate) fn start_of(program: &str, more: &[&str]) -> Self {

@@ -67,7 +67,7 @@ fn says(cluster: &Cluster, line: &str, code: i32, what: &str) {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn a_server_that_tells_or_allows_little_gives_all_its_keys() {
     let (cluster, redis) = (Cluster::alone(), Redis::start(&[]));
     let keys = |from: &str| run(&cluster, &format!("import {from} --existing replace"), 0).0["keys"].clone();
@@ -107,7 +107,7 @@ fn a_server_that_tells_or_allows_little_gives_all_its_keys() {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn a_sentinel_and_a_replica_without_its_master_are_refused() {
     let (cluster, master) = (
         Cluster::alone(),
@@ -133,7 +133,7 @@ fn a_sentinel_and_a_replica_without_its_master_are_refused() {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn a_dump_comes_through_a_pipe_and_a_password_from_a_sloppy_file() {
     let (cluster, redis) = (
         Cluster::alone(),
@@ -165,7 +165,7 @@ fn a_dump_comes_through_a_pipe_and_a_password_from_a_sloppy_file() {
 }
 
 #[test]
-#[ignore = "needs redis-server and the shared data"]
+#[ignore = "needs Redis 8 and the shared data"]
 fn an_old_stream_with_a_wrong_count_has_the_entries_that_redis_loads() {
     let (cluster, redis) = (Cluster::alone(), Redis::start(&[]));
     let mut client = cluster.client(0);
@@ -192,7 +192,7 @@ fn an_old_stream_with_a_wrong_count_has_the_entries_that_redis_loads() {
 }
 
 #[test]
-#[ignore = "needs redis-server"]
+#[ignore = "needs Redis 8"]
 fn an_export_fails_if_redis_evicts_keys() {
     let cluster = Cluster::alone();
     let redis = Redis::start(&["--maxmemory", "3mb", "--maxmemory-policy", "allkeys-random"]);

@@ -77,10 +77,9 @@ fn streams_come_and_go_with_their_groups() {
     until("the node has streams", || {
         ask(&mut client, "XLEN none") == Reply::Int(0)
     });
-    let program = std::env::var("QUORATE_REDIS_8").unwrap();
     let (source, back) = (
-        Redis::start_of(&program, &[]),
-        Redis::start_of(&program, &["--sanitize-dump-payload", "yes"]),
+        Redis::start(&[]),
+        Redis::start(&["--sanitize-dump-payload", "yes"]),
     );
     assert_eq!(
         source
