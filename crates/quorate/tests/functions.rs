@@ -165,6 +165,12 @@ fn transactions_sessions_rights_and_limits_hold_for_functions() {
                 (&count, "QUEUED"),
                 ("FCALL f 1 k", "QUEUED"),
                 ("EXEC", if database == 0 { "EXECABORT" } else { "lib :3" }),
+                (&load("return 7"), "lib"),
+                ("MULTI", "OK"),
+                ("FCALL f 1 k", "QUEUED"),
+                (&load("return 8"), "QUEUED"),
+                ("EXEC", ":7 lib"),
+                ("FCALL f 1 k", ":8"),
             ],
         );
     }

@@ -58,6 +58,11 @@ commands! {
 const REFUSED: Failure =
     Failure::Fixed("ERR transactions (MULTI) are not supported; the command was not run");
 const ABORTED: Failure = Failure::Fixed("EXECABORT Transaction discarded because of previous errors.");
+const AFTER_LOGIN: &str =
+    "ERR in a transaction, commands on keys cannot follow a login as another user; send it before MULTI";
+/// A command on all keys of the node runs at each shard separately, so it cannot be atomic with anything else.
+const NOT_ATOMIC: &str = "ERR in cluster mode, a transaction with KEYS, SCAN, DBSIZE, RANDOMKEY or a flush can have no \
+                          other command on keys, no WATCH and no ONCE";
 
 /// The most arguments of a transaction: as many as one command may have.
 const ARGUMENTS_MAX: usize = 1 << 20;
@@ -99,8 +104,12 @@ pub(crate) struct Transaction {
     commands: Vec<Queued>,
     /// By digest, the texts of each SCRIPT LOAD that runs on the node, and so too late for a queued EVALSHA.
     loaded: BTreeMap<Bytes, Bytes>,
-    /// Whether an AUTH, or a HELLO with AUTH, is queued.
-    logs_in: bool,
+    /// Whether an AUTH or a HELLO is queued that logs in as another user.
+    changes_user: bool,
+    /// Whether a command [on all keys of the node](is_on_keys_of_node) is queued.
+    covers_node: bool,
+    /// Whether such a command, or one for a shard, is queued.
+    has_data_commands: bool,
     /// Includes the watched keys.
     size: Size,
     /// A command was refused, so none will run.
@@ -125,23 +134,38 @@ impl Transaction {
         self.commands.last().is_some_and(|last| last.prepared.is_some())
     }
 
-    /// Leaves FUNCTION to the node if the transaction has business with other shards than that of the libraries. Not if
-    /// it also calls functions: the calls would run first, and miss the change.
+    /// Leaves FUNCTION to the node if the transaction has business with other shards than that of the libraries. Not a
+    /// change of libraries that a call of a function follows: the call would run first, and miss the change.
     fn leave_libraries_to_node(&mut self, is_watching: bool) {
-        let for_shards = || self.commands.iter().filter_map(|queued| queued.prepared.as_ref());
-        let has_others = for_shards().any(|command| !is_on_libraries(command.words()));
-        let has_calls = self
-            .commands
-            .iter()
-            .any(|queued| queued.spec.name.starts_with("fcall"));
-        if has_others || is_watching {
-            for queued in &mut self.commands {
-                let may_follow = !has_calls || !queued.spec.writes;
+        let mut for_shards = self.commands.iter().filter_map(|queued| queued.prepared.as_ref());
+        if is_watching || for_shards.any(|command| !is_on_libraries(command.words())) {
+            let mut has_later_call = false;
+            for queued in self.commands.iter_mut().rev() {
+                has_later_call |= queued.spec.name.starts_with("fcall");
+                let may_follow = !has_later_call || !queued.spec.writes;
                 queued
                     .prepared
                     .take_if(|command| may_follow && is_on_libraries(command.words()));
             }
         }
+    }
+}
+
+/// Whether a command is one of those that in cluster mode cover all shards that the node leads.
+fn is_on_keys_of_node(spec: &CommandSpec) -> bool {
+    matches!(
+        spec.name,
+        "keys" | "scan" | "dbsize" | "randomkey" | "flushdb" | "flushall"
+    )
+}
+
+/// Whether a command is an AUTH or a HELLO that names another user than this one.
+fn logs_in_as_other(spec: &CommandSpec, args: &Args, user: &[u8]) -> bool {
+    match spec.name {
+        "auth" if args.len() == 2 => user != quorate_acl::DEFAULT,
+        "auth" => args.get(1) != user,
+        "hello" => (3..args.len()).any(|at| args.is(at - 1, "auth") && args.get(at) != user),
+        _ => false,
     }
 }
 
@@ -209,6 +233,7 @@ impl ClientSession {
         }
         self.check_slot(spec, args, ctx)?;
         let queued = self.prepare_for_exec(spec, args, ctx)?;
+        let changes_user = logs_in_as_other(spec, args, self.user_name());
         let Some(transaction) = self
             .transaction
             .as_mut()
@@ -218,13 +243,17 @@ impl ClientSession {
         };
         let prepared = queued.prepared.as_ref();
         // The shards run their commands first, so those would have the permissions of the user before the login.
-        if transaction.logs_in && prepared.is_some() {
-            return Err(
-                "ERR in a transaction, commands on keys cannot follow a login; send it before MULTI".into(),
-            );
+        if transaction.changes_user && prepared.is_some() {
+            return Err(AFTER_LOGIN.into());
         }
-        transaction.logs_in |=
-            spec.name == "auth" || spec.name == "hello" && (2..args.len()).any(|at| args.is(at, "auth"));
+        let covers_node = prepared.is_none() && is_on_keys_of_node(spec);
+        let uses_data = covers_node || prepared.is_some();
+        if transaction.covers_node && uses_data || covers_node && transaction.has_data_commands {
+            return Err(NOT_ATOMIC.into());
+        }
+        transaction.changes_user |= changes_user;
+        transaction.covers_node |= covers_node;
+        transaction.has_data_commands |= uses_data;
         let more = prepared.map_or(0, |command| command.key_bytes() + command.script_bytes());
         transaction.size.add(args, more, ctx)?;
         if spec.name == "script|load"
@@ -253,10 +282,12 @@ impl ClientSession {
         let is_cluster_select = spec.name == "select" && self.routing.mode == RouteMode::Redirect;
         // In database 0, commands that run alone go to every shard, which a transaction can do only at the coordinator.
         let is_out_of_reach = spec.alone && self.routing.database == 0 && !self.allows_cross_shard(ctx);
+        let covers_node =
+            is_out_of_reach && self.routing.mode == RouteMode::Redirect && is_on_keys_of_node(spec);
         let (prepared, sent) = if spec.group == "scripting" && self.may_queue_script(spec, ctx) {
             self.find_loaded_script(spec, args);
             (Some(self.prepare_script(spec, args, ctx)?), Some(args.clone()))
-        } else if (spec.is_for_node || is_cluster_select) && ctx.node.has_queues() {
+        } else if (spec.is_for_node || is_cluster_select || covers_node) && ctx.node.has_queues() {
             (None, Some(args.clone()))
         } else if data::is_known(spec, ctx) && !is_out_of_reach && !is_cluster_select {
             (Some(Prepared::new(spec, args)), None)
@@ -405,6 +436,9 @@ fn exec(session: &mut ClientSession, _args: &Args, ctx: &mut ClientContext<'_>) 
     // A client that pipelines sends EXEC before it has seen the error of its WATCH.
     if has_missed || !asked.is_empty() {
         return Err(Failure::Fixed("EXECABORT a WATCH has failed; nothing was run"));
+    }
+    if transaction.covers_node && (!watched.is_empty() || session.executing.once.is_some()) {
+        return session.reply_error(NOT_ATOMIC.replacen("ERR", "EXECABORT", 1).as_bytes());
     }
     let watched_in = (!watched.is_empty() && database != session.routing.database).then_some(database);
     if watched_in.is_some() && !session.allows_cross_shard(ctx) {

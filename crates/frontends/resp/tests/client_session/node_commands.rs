@@ -61,6 +61,66 @@ fn no_command_runs_with_the_permissions_from_before_a_queued_login() {
     }
 }
 
+/// Whether such a login succeeds or fails, the commands after it have the same permissions.
+#[test]
+fn commands_on_keys_may_follow_a_login_as_the_same_user() {
+    let (mut client, mut store) = connect();
+    client.ask(&mut store, "ACL SETUSER app on >secret ~* +@all");
+    client.ask(&mut store, "AUTH app secret");
+    for (login, reply) in [
+        ("AUTH app secret", "+OK"),
+        ("AUTH app wrong", "-WRONGPASS"),
+        ("HELLO 2 AUTH app secret", "*14"),
+    ] {
+        queue(&mut client, &mut store, &format!("{login};SET k 1"));
+        let replies = client.ask(&mut store, "EXEC");
+        assert!(
+            replies.starts_with(&format!("*2\r\n{reply}")) && replies.ends_with("\r\n+OK\r\n"),
+            "{replies}"
+        );
+    }
+    queue(&mut client, &mut store, "AUTH password-of-default");
+    assert!(client.ask(&mut store, "GET k").contains("cannot follow a login"));
+}
+
+/// This node leads the shard of `d`.
+#[test]
+fn in_cluster_mode_a_command_on_all_keys_is_allowed_if_it_need_not_be_atomic_with_others() {
+    let (mut client, mut store) = connect();
+    client.view.mode_default = RouteMode::Redirect;
+    client.ask(&mut store, "RESET");
+    for command in [
+        "KEYS *",
+        "SCAN 0 COUNT 1000",
+        "DBSIZE",
+        "RANDOMKEY",
+        "FLUSHDB",
+        "FLUSHALL",
+    ] {
+        client.ask(&mut store, "SET d 1");
+        let alone = client.ask(&mut store, command);
+        assert!(!alone.starts_with('-'), "{alone}");
+        client.ask(&mut store, "SET d 1");
+        for refused in [
+            format!("MULTI;SET d 2;{command};EXEC"),
+            format!("MULTI;{command};SET d 2;EXEC"),
+            format!("MULTI;{command};{command};EXEC"),
+            format!("WATCH d;MULTI;{command};EXEC"),
+        ] {
+            let replies = client.ask(&mut store, &refused.replace(';', "\r\n"));
+            assert!(
+                replies.contains("no other command on keys") && replies.contains("-EXECABORT"),
+                "{refused}: {replies}"
+            );
+        }
+        assert_eq!(client.ask(&mut store, "GET d"), "$1\r\n1\r\n");
+        queue(&mut client, &mut store, &format!("{command};CLIENT ID"));
+        assert_eq!(client.ask(&mut store, "EXEC"), format!("*2\r\n{alone}:1\r\n"));
+        let is_kept = client.ask(&mut store, "EXISTS d") == ":1\r\n";
+        assert_eq!(is_kept, !command.starts_with("FLUSH"));
+    }
+}
+
 #[test]
 fn long_replies_and_many_commands_keep_their_order() {
     let (mut client, mut store) = connect();

@@ -150,8 +150,8 @@ impl ClientSession {
         }
         if on_libraries < all.len() || watched.as_ref().is_some_and(|watched| !watched.is_empty()) {
             return Err(Failure::Fixed(
-                "EXECABORT in a database that is sharded or has a dedicated shard, a transaction cannot have both FUNCTION \
-                 and FCALL, nor under ONCE both FUNCTION and keys; nothing was run",
+                "EXECABORT in a database that is sharded or has a dedicated shard, a transaction cannot have FCALL after a \
+                 change of libraries, nor under ONCE both FUNCTION and keys; nothing was run",
             ));
         }
         let selected = self.routing.database;
