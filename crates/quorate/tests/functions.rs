@@ -171,6 +171,7 @@ fn transactions_sessions_rights_and_limits_hold_for_functions() {
                 (&load("return 8"), "QUEUED"),
                 ("EXEC", ":7 lib"),
                 ("FCALL f 1 k", ":8"),
+                (&count, "lib"),
             ],
         );
     }

@@ -254,8 +254,12 @@ impl ClientSession {
         if spec.while_subscribed || self.executing.is_nested {
             return false;
         }
+        let code = match spec.name {
+            "exec" => "EXECABORT Transaction discarded because of:",
+            _ => "ERR",
+        };
         let text = format!(
-            "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
+            "{code} Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
             spec.name
         );
         self.reply(|writer| writer.error(text.as_bytes()));
