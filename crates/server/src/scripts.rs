@@ -358,7 +358,14 @@ mod tests {
             receivers: &|_, _| 0,
         };
         let engine = ModelEngine::open(&ModelDisk::new()).unwrap();
-        let ran = scripts::run(&Txn::new(&engine), setting, (1, 0), &run, &mut runner).unwrap();
+        let ran = scripts::run(
+            &Txn::new(&engine),
+            setting,
+            (1, 0, &Default::default()),
+            &run,
+            &mut runner,
+        )
+        .unwrap();
         (ran != Some(scripts::nothing(0, EFFECTS_TOO_LARGE))).then(|| runner.end_round())
     }
 

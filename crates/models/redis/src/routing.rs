@@ -1,7 +1,7 @@
 //! Finds the slot that a request is routed by, and the keys that it names.
 
 use bytes::Bytes;
-use quorate_proto::{ForwardBody, Op, Query, RunIn};
+use quorate_proto::{ForwardBody, Op, Query, Run, RunIn};
 use quorate_request::Address;
 
 use crate::layout::{DATABASES_SLOT, slot_of};
@@ -32,6 +32,39 @@ pub fn slot_of_op(op: &Op) -> Option<u16> {
         Op::Sweep { .. } | Op::SweepElements { .. } => None,
         op => op.keys().next().map(|key| slot_of(key)),
     }
+}
+
+/// The slots of the keys that commands in database 0 name or watch, with repetitions.
+pub fn slots_of_run(run: &Run) -> impl Iterator<Item = u16> {
+    let watched = run.watched.iter().map(|(key, _)| key);
+    run.keys.iter().chain(watched).map(|key| slot_of(key))
+}
+
+/// Whether commands in database 0 name or watch keys of more than one slot.
+#[inline]
+#[must_use]
+pub fn has_several_slots(run: &Run) -> bool {
+    let mut slots = slots_of_run(run);
+    run.keys.len() + run.watched.len() > 1
+        && slots.next().is_some_and(|first| slots.any(|slot| slot != first))
+}
+
+/// All slots that a write declares, with repetitions. Only an [`Op::Run`] may have others than [`slot_of_op`].
+pub fn slots_of_op(op: &Op) -> impl Iterator<Item = u16> {
+    let (run, slot) = match op {
+        Op::Run(run) => (Some(&**run), None),
+        op => (None, slot_of_op(op)),
+    };
+    slot.into_iter().chain(run.into_iter().flat_map(slots_of_run))
+}
+
+/// Like [`slots_of_op`], for a read.
+pub fn slots_of_query(query: &Query) -> impl Iterator<Item = u16> {
+    let (run, slot) = match query {
+        Query::Run(run) => (Some(run), None),
+        query => (None, slot_of_query(query)),
+    };
+    slot.into_iter().chain(run.into_iter().flat_map(slots_of_run))
 }
 
 /// The address that a write was routed by; `None` for one on the whole shard.

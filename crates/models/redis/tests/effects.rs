@@ -104,9 +104,15 @@ impl Subject {
         let set = vec!["set".into(), "ballast".into(), vec![0; ballast].into()];
         let mut calls = Calls(lines.split(';').map(line).chain([set]).collect());
         let (txn, run) = (Txn::new(&self.view), run_of(vec![call.command()]));
-        scripts::run(&txn, setting, (self.database, 0), &run, &mut calls)
-            .unwrap()
-            .unwrap()
+        scripts::run(
+            &txn,
+            setting,
+            (self.database, 0, &Default::default()),
+            &run,
+            &mut calls,
+        )
+        .unwrap()
+        .unwrap()
     }
 
     fn apply(&mut self, ran: &Ran) {

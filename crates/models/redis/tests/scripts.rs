@@ -69,9 +69,15 @@ fn error_of(command: &str, cluster_version: u16) -> Option<Bytes> {
         receivers: &|_, _| 0,
     };
     let engine = ModelEngine::open(&ModelDisk::new()).unwrap();
-    let ran = scripts::run(&Txn::new(&engine), setting, (0, 0), &run, &mut Caller)
-        .unwrap()
-        .unwrap();
+    let ran = scripts::run(
+        &Txn::new(&engine),
+        setting,
+        (0, 0, &Default::default()),
+        &run,
+        &mut Caller,
+    )
+    .unwrap()
+    .unwrap();
     match ran.reply.tokens().next() {
         Some(Token::Error(text)) => Some(text),
         _ => None,

@@ -254,9 +254,10 @@ wire! {
     }
 
     /// Redis commands as the client sent them, which run in order and atomically.
-    #[derive(Clone, PartialEq, Eq, Debug)]
+    #[derive(Clone, PartialEq, Eq, Debug, Default)]
     pub struct Run {
-        /// The keys that the commands name. In a request to a shard, all have the same slot.
+        /// The keys that the commands name. In a request to a shard they have the same slot, or with
+        /// [`Feature::OneShardCommands`] any slots of that shard. The first one routes the request.
         pub keys: Vec<Bytes>,
         /// Each command with its arguments.
         pub commands: Vec<Vec<Bytes>>,

@@ -9,6 +9,7 @@
 //! | `dispatch` | [`Model`]: the interface between a replica and its model |
 //! | `context`, `verdicts`, `notes` | a model's inputs and outputs |
 //! | `requests` | properties of a request that need no replica, such as its address |
+//! | `one_shard` | the forms of a request on several slots: for the coordinator, and for a shard that has them all |
 //! | `rows`, `garbage` | all rows of a shard, for snapshots, digests and deletion |
 //! | `backup_views` | the snapshots that backups read |
 //! | `reading` | a read that can run on any thread |
@@ -30,6 +31,7 @@ mod dispatch;
 mod following;
 pub(crate) mod garbage;
 mod notes;
+pub(crate) mod one_shard;
 mod ordered;
 mod reading;
 mod redis;
@@ -58,8 +60,9 @@ pub(crate) use redis::sequencer::Sequencer;
 pub(crate) use redis::summary::Summary;
 pub(crate) use requests::{
     add_prefetches, address_of_body, address_of_op, feature_of, fingerprint, frees_space, has_too_long_key,
-    is_never_recorded, is_on_keys, is_step_of_batch, may_be_limited, moved_address, needs_quorum,
-    needs_session, prepare_retry, question_about, slot_of_answer, slot_of_query, weight_in_shared_entry,
+    is_never_recorded, is_on_keys, is_step_of_batch, may_be_limited, moved_address, moved_address_of_op,
+    needs_quorum, needs_session, prepare_retry, question_about, slot_of_answer, slot_of_query,
+    weight_in_shared_entry,
 };
 pub use rounds::{Round, Rounded};
 pub(crate) use rounds::{RoundEnd, RoundOf};

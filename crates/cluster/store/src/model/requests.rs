@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use quorate_model_redis as kv;
 use quorate_proto::ordered::OrderedRead;
-use quorate_proto::{Command, Expiry, Feature, ForwardBody, Manage, Op, Query};
+use quorate_proto::{Command, Expiry, Feature, ForwardBody, Manage, Op, Query, Run};
 use quorate_request::{Address, KeySpace};
 use siphasher::sip::SipHasher13;
 
@@ -70,11 +70,30 @@ pub(crate) fn address_of_query(query: &Query) -> Option<Address> {
     })
 }
 
-/// The address of a read, if a split has given it to another shard.
+/// An address of a write that a split has given to another shard, if there is one. The write then does not run (C14).
+#[inline]
+pub(crate) fn moved_address_of_op(shard: &Descriptor, op: &Op) -> Option<Address> {
+    match op {
+        Op::Run(run) => moved_slot(shard, run),
+        op => (address_of_op(op).filter(|address| !shard.has(address)))
+            .or_else(|| shard.gave_away(|| unsplittables::of_op(op))),
+    }
+}
+
+/// Like [`moved_address_of_op`], for a read.
 #[inline]
 pub(crate) fn moved_address(shard: &Descriptor, query: &Query) -> Option<Address> {
-    let gone = address_of_query(query).filter(|address| !shard.has(address));
-    gone.or_else(|| shard.gave_away(|| unsplittables::of_query(query)))
+    match query {
+        Query::Run(run) => moved_slot(shard, run),
+        query => (address_of_query(query).filter(|address| !shard.has(address)))
+            .or_else(|| shard.gave_away(|| unsplittables::of_query(query))),
+    }
+}
+
+#[inline]
+fn moved_slot(shard: &Descriptor, run: &Run) -> Option<Address> {
+    let moved = kv::slots_of_run(run).find(|slot| !shard.has_slot(*slot));
+    moved.map(Address::from_slot)
 }
 
 /// The slot by which a read is routed, if it has one.

@@ -54,6 +54,8 @@ pub(crate) struct Routed {
     pub(crate) own_session: Option<ShardId>,
     /// The write, while the request only asks whether it ran (rule 2). The request's body is an `Op::Settle` then.
     pub(crate) in_question: Option<Box<ForwardBody>>,
+    /// Set once a request for the coordinator is no longer tried at the shard of its keys.
+    pub(crate) needs_coordinator: bool,
     pub(crate) room: AnswerLimit,
 }
 
@@ -73,6 +75,7 @@ impl Routed {
             unsure: None,
             own_session: None,
             in_question: None,
+            needs_coordinator: false,
             room: AnswerLimit::Any,
         }
     }

@@ -236,11 +236,7 @@ impl Run<'_> {
         // T1: the shard's time never goes back, even if a leader did not know the newest stamp.
         self.applied.stamp_ms = self.applied.stamp_ms.max(command.stamp_ms);
         // If the address is gone, the leader proposed the entry before it had applied a split.
-        let gone = model::address_of_op(&command.op).filter(|address| !self.descriptor.has(address));
-        if let Some(address) = gone.or_else(|| {
-            self.descriptor
-                .gave_away(|| model::unsplittables::of_op(&command.op))
-        }) {
+        if let Some(address) = model::moved_address_of_op(&self.descriptor, &command.op) {
             // The outcome is replaced when the write is answered.
             self.end_unchanged(entry, Outcome::Busy, Some(Box::new((address, command.op))));
             return Ok(());

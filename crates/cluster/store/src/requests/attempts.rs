@@ -102,6 +102,10 @@ impl Requests {
             // An earlier attempt may have been applied, so ask the shard. If it was not, the next attempt is refused
             // with this reason.
             Outcome::DiskFull => self.queues.returned_as_question(routed),
+            Outcome::LeavesSlot if routed.tries_shard() => {
+                routed.leave_to_coordinator(host);
+                self.queues.wait_again(routed);
+            }
             // The script will be sent to the coordinator under another session, so first make sure that no earlier
             // attempt can still run (Q3).
             Outcome::LeavesSlot if routed.unsure.is_some() && routed.own_session.is_some() => {

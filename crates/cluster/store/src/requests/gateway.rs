@@ -12,8 +12,7 @@
 use std::collections::BTreeMap;
 
 use quorate_proto::{
-    COORDINATOR_SLOT, Feature, ForwardBody, Op, Outcome, PeerMessage, Request, Response, Session,
-    UnknownReason,
+    Feature, ForwardBody, Op, Outcome, PeerMessage, Request, Response, Session, UnknownReason,
 };
 use quorate_storage::{ShardId, StoreId};
 
@@ -21,7 +20,7 @@ use super::follower_choice::follower_for;
 use super::ordering_queues::{OrderingQueues, Verdict};
 use super::own_sessions::OwnSessions;
 use super::spread;
-use crate::api::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode, Target};
+use crate::api::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode};
 use crate::host::Host;
 use crate::model;
 use crate::pending::routed::{AnswerLimit, OrderingQueueKey, Routed, Ticket};
@@ -143,7 +142,6 @@ impl Requests {
         room: AnswerLimit,
     ) -> Option<ForLeader> {
         self.under_way += 1;
-        let place = shards.place_for(&request);
         if model::feature_of(&request.body).is_some_and(|feature| !host.knows(feature)) {
             self.reply(host, request.id, ClientOutcome::NotApplied(Refusal::Busy));
             return None;
@@ -158,16 +156,14 @@ impl Requests {
             return None;
         }
         self.last_order += 1;
-        if request.target == Target::Slot(COORDINATOR_SLOT) && !request.id.is_own() {
-            host.counters.commands_across_shards += 1;
-        }
         let is_flush = matches!(request.body, ForwardBody::Write(Op::Flush));
-        let version = place
-            .filter(|_| is_flush)
+        let version = is_flush
+            .then(|| shards.place_for(&request))
+            .flatten()
             .and_then(|place| shards.epoch_of(place))
             .map(|(_, epoch)| epoch.version);
         // Boxed right away: the leader needs a box, and each move on the way there would copy the struct.
-        let routed = Box::new(Routed {
+        let mut routed = Box::new(Routed {
             version,
             deadline_us: times.mono_us.saturating_add(u64::from(request.timeout_ms) * 1000),
             since_us: times.mono_us,
@@ -175,9 +171,12 @@ impl Requests {
             unsure: None,
             own_session: None,
             in_question: None,
+            needs_coordinator: false,
             room,
             request,
         });
+        self.queues.choose_route(host, shards, &mut routed);
+        let place = shards.place_for(&routed.request);
         let ticket = routed.ticket();
         let to = self.store_to_ask(host, shards, place, &ticket);
         let to = follower_for(host, shards, place, to, &routed.request).or(to);
@@ -446,7 +445,11 @@ impl Requests {
         while self.queues.has_ready() {
             for ordering_queue in self.queues.take_ready() {
                 self.queues.restart_timeouts(ordering_queue, times.mono_us);
-                while let Some(first) = self.queues.first(ordering_queue) {
+                loop {
+                    self.queues.choose_route_of_first(host, shards, ordering_queue);
+                    let Some(first) = self.queues.first(ordering_queue) else {
+                        break;
+                    };
                     let place = shards.place_for(&first.request);
                     let to = self.store_to_ask(host, shards, place, &first.ticket());
                     let to = follower_for(host, shards, place, to, &first.request).or(to);

@@ -28,6 +28,8 @@
 //!
 //! Codes such as O1 name rules in `docs/internals/rules.md`.
 
+mod one_shard;
+
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, VecDeque};
 
@@ -103,6 +105,8 @@ pub(crate) struct OrderingQueue {
     deferred_from: Option<u64>,
     /// The order of the earliest request that has succeeded since [`OrderingQueues::restart_timeouts`].
     succeeded_from: Option<u64>,
+    /// Set while only one request may be in flight; see `one_shard`.
+    is_exclusive: bool,
 }
 
 impl OrderingQueue {
@@ -119,6 +123,7 @@ impl OrderingQueue {
             held: false,
             deferred_from: None,
             succeeded_from: None,
+            is_exclusive: false,
         }
     }
 
@@ -136,7 +141,7 @@ impl OrderingQueue {
         };
         let busy = self.is_busy();
         let is_early = !ticket.settles && (ticket.order < self.newest || self.questions > 0);
-        if busy && (self.at != to || is_early) || ticket.write && self.reads > 0 {
+        if busy && (self.at != to || is_early || self.is_exclusive) || ticket.write && self.reads > 0 {
             return Verdict::Wait;
         }
         Verdict::Go { in_order: busy }

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};
 
 use quorate_proto::{Epoch, ForwardBody, Outcome, ShardInfo};
-use quorate_request::{Address, DATABASES_SLOT, OnDemand, Span, Unsplittable};
+use quorate_request::{Address, COORDINATOR_SLOT, DATABASES_SLOT, OnDemand, Span, Unsplittable};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::api::{ClientRequest, Target};
@@ -183,6 +183,10 @@ impl Shards {
             Target::Slot(DATABASES_SLOT) => self
                 .dedicated_place(&request.body)
                 .or_else(|| self.router.place_of(request.target)),
+            // The request may be tried at the shard of its keys; see `requests::ordering_queues`.
+            Target::Slot(COORDINATOR_SLOT) => {
+                self.place_of_slot(model::one_shard::slot_of(&request.body).unwrap_or(COORDINATOR_SLOT))
+            }
             target => self.router.place_of(target),
         }
     }

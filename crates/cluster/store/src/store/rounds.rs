@@ -42,7 +42,8 @@ impl Store {
                     self.shards[at].propose_new(&mut self.host, times)?;
                 }
                 Some(Released::Moved(queued)) => {
-                    let outcome = self.shards.stale_epoch(at, model::address_of_op(&queued.op));
+                    let moved = model::moved_address_of_op(self.shards[at].descriptor(), &queued.op);
+                    let outcome = self.shards.stale_epoch(at, moved);
                     self.host.answer(queued.write.waiter, outcome);
                 }
                 Some(Released::Round) => return self.begin_round(times, at),

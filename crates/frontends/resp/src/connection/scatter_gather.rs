@@ -38,13 +38,24 @@ pub(crate) enum Gather {
     Marks(Vec<Answer>, Shape),
     /// A state and an answer for each key (ONCE STATUS).
     Statuses(Statuses),
-    /// A scan over the shards, one request at a time (SCAN, KEYS, DBSIZE).
+    /// A scan over the shards (SCAN, KEYS, DBSIZE).
     KeyScan(KeyScan),
     /// OK once the shard's leader has accepted the change (QUORATE REPLICA ADD, MOVE). The change waits here until the
     /// controller has answered, and is `None` afterwards.
     AddReplicas(Option<Box<AddReplicas>>),
     /// The text of INFO, with the number of keys that the shards report.
     Info(Box<Keyspace>),
+}
+
+impl Gather {
+    /// Takes the answer of a part, or for a key.
+    pub(crate) fn put(&mut self, at: usize, answer: Answer) {
+        match (self, answer) {
+            (Self::Sum(sum) | Self::Killed(sum), Answer::Int(number)) => *sum += number,
+            (Self::Array(answers) | Self::Marks(answers, _), answer) => answers[at] = answer,
+            _ => {}
+        }
+    }
 }
 
 /// Parts that were not sent yet. A command on very many keys sends them a window at a time.
@@ -134,7 +145,7 @@ impl Group {
                 .is_none_or(|unsent| unsent.next >= unsent.parts)
     }
 
-    /// Whether each of its requests reads one key.
+    /// Whether its requests read the values of keys.
     pub(crate) fn reads_keys(&self) -> bool {
         matches!(self.gather, Gather::Array(_) | Gather::Sum(_))
             && self
@@ -147,13 +158,21 @@ impl Group {
         self.finished() && self.failure.is_none()
     }
 
-    /// The requests that a validated read makes next, once all its requests so far have succeeded.
-    pub(crate) fn follow_up_requests(&mut self) -> Vec<Part> {
-        let is_due = self.has_succeeded();
-        self.validated_read
-            .as_deref_mut()
-            .filter(|_| is_due)
-            .map_or_else(Vec::new, ValidatedRead::next)
+    /// The requests that a validated read or a scan makes next, once all its requests so far have succeeded.
+    pub(crate) fn follow_up_requests(&mut self, ctx: &ClientContext<'_>) -> Vec<Part> {
+        if !self.has_succeeded() {
+            return Vec::new();
+        }
+        match (&mut self.gather, &mut self.validated_read) {
+            (Gather::KeyScan(key_scan), _) => match key_scan.go_on(ctx) {
+                Next::Requests(parts) => return parts,
+                Next::Done => {}
+                Next::Failed(text) => self.fail(PartFailure::Refused, "", text),
+            },
+            (_, Some(validated_read)) => return validated_read.next(ctx.node),
+            _ => {}
+        }
+        Vec::new()
     }
 
     /// The answer, if the group has finished and is to be replied like a single request: the marks of a WATCH, or the
@@ -197,11 +216,7 @@ impl Group {
             }
         }
         if let Gather::KeyScan(key_scan) = &mut self.gather {
-            match key_scan.take(outcome, ctx) {
-                Next::Request(part) => return Some((0, part)),
-                Next::Done => {}
-                Next::Failed(text) => self.failure = Some((PartFailure::Refused, "", Bytes::from(text))),
-            }
+            key_scan.take(part, outcome);
             return None;
         }
         if let Gather::Info(info) = &mut self.gather {
@@ -225,10 +240,12 @@ impl Group {
             return further.or_else(|| self.unsent.as_mut()?.take());
         }
         let outcome = match (&mut self.validated_read, outcome) {
-            (Some(validated_read), ClientOutcome::Done(answer)) => match validated_read.take(part, answer) {
-                Some(found) => ClientOutcome::Done(found),
-                None => return self.unsent.as_mut().and_then(Unsent::take),
-            },
+            (Some(validated_read), ClientOutcome::Done(answer)) => {
+                match validated_read.take(part, answer, &mut self.gather) {
+                    Some(error) => ClientOutcome::Done(error),
+                    None => return self.unsent.as_mut().and_then(Unsent::take),
+                }
+            }
             (_, outcome) => outcome,
         };
         match outcome {
@@ -255,11 +272,7 @@ impl Group {
             }
             ClientOutcome::Done(answer) => {
                 self.done += 1;
-                match (&mut self.gather, answer) {
-                    (Gather::Sum(sum) | Gather::Killed(sum), Answer::Int(number)) => *sum += number,
-                    (Gather::Array(answers) | Gather::Marks(answers, _), answer) => answers[part] = answer,
-                    _ => {}
-                }
+                self.gather.put(part, answer);
             }
             ClientOutcome::Redirect { leader } => {
                 let text = ctx.node.moved_error(self.slot, leader, self.write);

@@ -102,8 +102,13 @@ impl ClientSession {
         } else {
             // These requests belong to an earlier command, so they bypass the pipeline, where they could wait for later
             // ones.
-            for request in group.follow_up_requests() {
-                self.send_part(entry_id, 0, request, ctx);
+            let (requests, is_validated) = (group.follow_up_requests(ctx), group.validated_read.is_some());
+            let first = self.replies.next();
+            for (part, request) in requests.into_iter().enumerate() {
+                self.send_part(entry_id, part, request, ctx);
+            }
+            if is_validated {
+                self.slots_to_validate.add_entries(first..self.replies.next());
             }
         }
     }

@@ -207,8 +207,10 @@ fn wait_asks_also_the_shards_that_are_no_longer_led_here() {
     let (mut node, _) = in_cluster_mode(0);
     node.view.cluster_version = quorate_proto::CLUSTER_VERSION_MAX;
     node.line("WAIT 2 0");
-    for _ in SHARDS {
-        let request = node.take().remove(0);
+    let requests = node.take();
+    assert_eq!(requests.len(), SHARDS.len());
+    for request in requests {
+        assert_eq!(node.output(), "");
         node.complete(&request, ClientOutcome::Done(Answer::Int(2)));
     }
     assert_eq!(node.output(), ":2\r\n");
@@ -221,8 +223,7 @@ fn walks_fail_without_shards_and_without_progress() {
     node.line("FLUSHALL");
     assert!(node.output().starts_with("-NOTAPPLIED no shard"));
     node.line("DBSIZE");
-    for _ in 0..2 {
-        let request = node.take().remove(0);
+    for request in node.take() {
         node.complete(
             &request,
             ClientOutcome::Done(Answer::Page {
@@ -245,13 +246,14 @@ fn walks_fail_without_shards_and_without_progress() {
 
     let (mut node, _) = harness();
     node.line("KEYS *");
-    let request = node.take().remove(0);
     let stuck = Answer::Page {
         next: Some(Default::default()),
         keys: vec![],
         count: 0,
     };
-    node.complete(&request, ClientOutcome::Done(stuck));
+    for request in node.take() {
+        node.complete(&request, ClientOutcome::Done(stuck.clone()));
+    }
     assert_eq!(node.output(), "-CLUSTERDOWN the scan made no progress\r\n");
 }
 

@@ -82,12 +82,17 @@ impl FakeStore {
                     term: Term(1),
                     index: Index(self.writes),
                 };
-                let query = if look.wants_values {
-                    Query::Get { key }
-                } else {
-                    Query::Exists { key }
+                let slots = route.unwrap().span.slots();
+                let answer_for = |key: &Bytes| {
+                    let key = Some(key.clone()).filter(|key| slots.contains(&kv::slot_of(key)))?;
+                    let query = if look.wants_values {
+                        Query::Get { key }
+                    } else {
+                        Query::Exists { key }
+                    };
+                    Some(self.answer(&with(ForwardBody::Read(query)), wall_ms))
                 };
-                let answers = vec![Some(self.answer(&with(ForwardBody::Read(query)), wall_ms))];
+                let answers = look.keys.iter().map(answer_for).collect();
                 OptimisticAnswer { mark, answers }.to_answer()
             }
             ForwardBody::Read(Query::ValidateRead(look)) if look.mark.index.0 == self.writes => Answer::Ok,

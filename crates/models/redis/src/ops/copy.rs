@@ -114,10 +114,8 @@ impl Keys<'_, '_> {
     /// Renames a key, replacing any key with the new name. The elements of a large collection are copied only
     /// if the slot changes.
     pub(crate) fn rename(&mut self, from: &[u8], to: &[u8], stored: &Stored) -> Result<(), Stop> {
-        // Only the cross-shard coordinator renames between slots of database 0. The keys of element rows contain the
-        // slot, so the rows must be copied.
-        if self.spans_shards && matches!(self.location, Location::Sharded(_)) && slot_of(from) != slot_of(to)
-        {
+        // In database 0 the keys of element rows contain the slot, so the rows must be copied.
+        if matches!(self.location, Location::Sharded(_)) && slot_of(from) != slot_of(to) {
             let copy = self.copy_elements((self.location, from), to, stored)?;
             self.erase(from, self.at(from), stored);
             return self.put_stored(to, &copy);

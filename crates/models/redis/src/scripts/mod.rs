@@ -7,6 +7,7 @@ mod call;
 pub(crate) mod effects;
 pub mod gathered;
 mod misses;
+mod scope;
 
 use std::cell::RefCell;
 
@@ -28,6 +29,7 @@ use crate::txn::Txn;
 pub(crate) use call::strip;
 pub use call::{ScriptCall, ScriptMode, scripted};
 pub use effects::{ENTRY_BYTES_MAX, apply};
+pub use scope::{FreeSlots, Scope};
 
 const TOO_MUCH: &[u8] =
     b"ERR what the script writes, publishes and replies has more than 64 MiB; it has changed nothing";
@@ -85,8 +87,8 @@ pub struct Setting<'a> {
 
 /// The shard as one script sees it.
 pub struct Shard<'t, 'v> {
-    /// In database 0, the only slot whose keys the script may use. The caller enforces this.
-    pub only_slot: Option<u16>,
+    /// At a shard of database 0, the keys that the script may use. The caller enforces this.
+    pub scope: Option<&'t Scope<'t>>,
     /// The seed of the script's random numbers.
     pub seed: u64,
     keys: Keys<'t, 'v>,
@@ -104,8 +106,8 @@ pub struct Shard<'t, 'v> {
 pub(crate) struct Place<'c> {
     /// The selected database.
     database: u8,
-    /// The slot by which the commands were routed; `None` at the coordinator.
-    slot: Option<u16>,
+    /// The keys that scripts may use at a shard; `None` at the coordinator.
+    scope: Option<&'c Scope<'c>>,
     /// At the coordinator, the times of the shards.
     clock: Option<&'c TransactionClock<'c>>,
     /// Whether a script has found that it needs the coordinator.
@@ -120,10 +122,10 @@ impl<'c> Place<'c> {
         Self::new(database, None, Some(clock))
     }
 
-    fn new(database: u8, slot: Option<u16>, clock: Option<&'c TransactionClock<'c>>) -> Self {
+    fn new(database: u8, scope: Option<&'c Scope<'c>>, clock: Option<&'c TransactionClock<'c>>) -> Self {
         Self {
             database,
-            slot,
+            scope,
             clock,
             is_left: false,
             own_strings_from: u64::MAX,
@@ -232,12 +234,13 @@ fn engine_error(stop: Stop) -> EngineError {
 pub fn run(
     state: &Txn<'_>,
     setting: Setting<'_>,
-    (database, slot): (u8, u16),
+    (database, slot, free): (u8, u16, &FreeSlots),
     run: &Run,
     runner: &mut dyn Runner,
 ) -> Result<Option<Ran>, EngineError> {
     let mut txn = Txn::new(state);
-    let mut place = Place::new(database, Some(slot), None);
+    let scope = Scope::new(slot, run, free);
+    let mut place = Place::new(database, Some(&scope), None);
     let ran = run_on(
         &mut txn,
         setting,
@@ -330,7 +333,7 @@ pub(crate) fn run_on(
         )?;
         match replied {
             Ok(replied) => reply.reply(&replied),
-            Err(text) if text == TOO_MUCH && place.slot.is_none() => return Ok(None),
+            Err(text) if text == TOO_MUCH && place.scope.is_none() => return Ok(None),
             Err(text) => reply.error(&text),
         }
         sent = published_bytes(&publications) + reply.len();
@@ -418,7 +421,7 @@ fn step<T>(
     work: impl FnOnce(&mut Shard<'_, '_>) -> Result<Result<T, Vec<u8>>, Stop>,
 ) -> Result<Result<T, Vec<u8>>, EngineError> {
     let (mut scratch, mut generations) = (Txn::new(txn), Generations::new(setting.spaces.sessions));
-    if place.slot.is_none() {
+    if place.scope.is_none() {
         // Replicas store the coordinator's rows as they are, so it need not follow the shards' own stage of
         // conversion.
         generations = generations.with_new_encodings(setting.cluster_version >= Feature::LargeKeys.since());
@@ -433,13 +436,13 @@ fn step<T>(
     keys.key_events = setting.key_events;
     keys.own_strings_from = place.own_strings_from;
     keys.upkeep_left = place.upkeep_left;
-    keys.spans_shards = place.slot.is_none();
+    keys.spans_shards = place.scope.is_none();
     keys.clock = place.clock;
     if place.database > 0 || keys.spans_shards {
         keys.enter(place.database)?;
     }
     let mut shard = Shard {
-        only_slot: place.slot.filter(|_| place.database == 0),
+        scope: place.scope.filter(|_| place.database == 0),
         seed,
         keys,
         setting,

@@ -87,6 +87,32 @@ fn compare_seed(progress: &mut Progress, mut reference: impl FnMut(&Commands) ->
     }
 }
 
+/// Unlike in database 1, the elements of a key are stored under its slot here.
+#[test]
+fn large_values_get_the_same_replies_from_a_shard_with_all_their_slots() {
+    for seed in 1..4 {
+        let (mut large, now_ms) = (Large::new(seed, ""), Shards::new().now_ms);
+        let mut parts = [Part::new(0..quorate_request::SLOTS), Part::new(0..1)];
+        for _ in 0..Large::COMMANDS / 2 {
+            let to_bytes = |words: Vec<String>| Vec::from_iter(words.into_iter().map(Bytes::from));
+            let mut commands: Commands = large.transaction().into_iter().map(to_bytes).collect();
+            commands.retain(|words| !quorate_model_redis::cross_shard::reaches_further(0, words));
+            let run = run_of(commands.clone(), 1);
+            let [ours, theirs] = [0, 1].map(|at| bytes_of(&parts[usize::from(at)].run_in(at, &run, now_ms)));
+            let mut rests = [&ours[..], &theirs[..]];
+            for command in commands {
+                let [ours, theirs] = rests.each_mut().map(Reply::read);
+                let name = String::from_utf8_lossy(&command[0]);
+                let shown = format!("{command:?}");
+                assert!(
+                    is_alike(&name, &ours, &theirs, Duration::ZERO),
+                    "seed {seed}: {shown:.600}"
+                );
+            }
+        }
+    }
+}
+
 #[test]
 fn large_values_over_slots_get_the_replies_of_one_shard() {
     compare(1, 10_000, || {

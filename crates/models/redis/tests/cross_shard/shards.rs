@@ -138,11 +138,16 @@ impl Part {
 
     /// Runs commands in database 1, whose keys are all in one shard.
     pub(super) fn run(&mut self, run: &Run, now_ms: u64) -> Reply {
+        self.run_in(1, run, now_ms)
+    }
+
+    /// Runs commands in any database, as a shard that has all slots does.
+    pub(super) fn run_in(&mut self, database: u8, run: &Run, now_ms: u64) -> Reply {
         let ran = with_setting(self.spaces, now_ms, |setting| {
             scripts::run(
                 &Txn::new(&self.engine),
                 setting,
-                (1, 0),
+                (database, 0, &Default::default()),
                 run,
                 &mut Scripts::default(),
             )

@@ -10,7 +10,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "a held slot serves nothing",
         file: "crates/cluster/store/src/model/redis/participant/slots.rs",
-        original: "op => `kv::slot_of_op(op).is_some_and(|slot| self.has(slot))`",
+        original: "op => `kv::slots_of_op(op).any(|slot| self.has(slot))`",
         replacement: "false",
     },
     Mutant {
@@ -20,7 +20,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "a held slot serves nothing",
         file: "crates/cluster/store/src/model/redis/participant/slots.rs",
-        original: "query => `kv::slot_of_query(query).is_some_and(|slot| self.has(slot))`",
+        original: "query => `kv::slots_of_query(query).any(|slot| self.has(slot))`",
         replacement: "false",
     },
     Mutant {

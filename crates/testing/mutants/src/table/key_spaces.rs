@@ -119,8 +119,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "a write behind a database's split runs in the old shard",
         suite: "databases",
         check: "no write stays behind",
-        file: "crates/cluster/store/src/replica/execute.rs",
-        original: "`model::unsplittables::of_op(&command.op)`",
+        file: "crates/cluster/store/src/model/requests.rs",
+        original: "shard.gave_away(|| `unsplittables::of_op(op)`)",
         replacement: "None",
     },
     Mutant {

@@ -16,6 +16,7 @@ mod key_spaces;
 mod links;
 mod listeners;
 mod message_order;
+mod one_shard;
 mod ordered;
 mod panics;
 mod persistence;
@@ -128,6 +129,7 @@ pub fn mutants() -> Vec<Mutant> {
         holds::MUTANTS,
         health::MUTANTS,
         batches::MUTANTS,
+        one_shard::MUTANTS,
         workers::MUTANTS,
         sleep::MUTANTS,
         zones::MUTANTS,

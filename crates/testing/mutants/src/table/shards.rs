@@ -172,7 +172,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "splits",
         check: "clients see a linearizable history",
         file: "crates/cluster/store/src/replica/execute.rs",
-        original: "let gone = `model::address_of_op(&command.op).filter(|address| !self.descriptor.has(address))`;",
+        original: "= `model::moved_address_of_op(&self.descriptor, &command.op)` {",
         replacement: "None",
     },
     Mutant {

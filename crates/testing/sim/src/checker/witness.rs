@@ -345,7 +345,7 @@ impl State {
             self.split(id, split)?;
             return Ok(None);
         }
-        if kv::address_of_op(op).is_some_and(|address| !shard.span.contains(&address)) {
+        if kv::slots_of_op(op).any(|slot| !shard.span.contains(&Address::from_slot(slot))) {
             return Ok(None);
         }
         let (space, totals, stamp_ms) = (shard.sessions, &mut shard.totals, shard.stamp_ms);

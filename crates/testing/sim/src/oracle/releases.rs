@@ -5,10 +5,11 @@
 //! assigned to its receiver.
 
 use quorate_proto::{
-    CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature, ForwardBody, Outcome, PeerMessage, PubSubMessage,
-    feature_of,
+    CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature, ForwardBody, Op, Outcome, PeerMessage, PubSubMessage,
+    Query, feature_of,
 };
 use quorate_raft::{MessageBody, Payload};
+use quorate_store::kv::has_several_slots;
 
 use crate::cluster::{Cluster, Turn, node_of};
 use crate::violation::Violation;
@@ -77,6 +78,8 @@ fn version_of(message: &PeerMessage) -> u16 {
             features.max_by_key(|feature| feature.since())
         }
         PeerMessage::Request(request) => match &request.body {
+            ForwardBody::Write(Op::Run(run)) if has_several_slots(run) => Some(Feature::OneShardCommands),
+            ForwardBody::Read(Query::Run(run)) if has_several_slots(run) => Some(Feature::OneShardCommands),
             ForwardBody::Write(op) => op.feature(),
             ForwardBody::Read(query) => query.feature(),
             ForwardBody::Manage(_) => None,

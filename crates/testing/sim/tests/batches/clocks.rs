@@ -192,7 +192,7 @@ fn a_wrong_clock_moves_only_the_time_of_those_who_use_its_shard(seed: u64) -> Pl
         let script = format!("eval {NOW}redis.call('get','a')return~now 2 a c");
         stage.ask(A, &script)?;
         // Both transactions are in one batch.
-        let (_, hold) = stage.stop_at(LockSlots, "mset b 1 f 1")?;
+        let (_, hold) = stage.stop_at(LockSlots, "mset b 1 g 1")?;
         let (sent, now_ms) = (stage.send(A, &script), clock_of(&mut stage, A)?);
         stage.pass(5)?;
         stage.deliver(hold);

@@ -22,6 +22,8 @@ macro_rules! scenes {
     };
 }
 
+#[cfg(test)]
+mod all_shards;
 mod clients;
 mod clocks;
 mod decisions;
@@ -29,6 +31,7 @@ mod gathered;
 mod holds;
 mod links;
 mod messages;
+mod one_shard;
 mod panics;
 mod passes;
 mod progress;
@@ -48,6 +51,7 @@ pub(crate) fn all() -> Vec<fn(u64) -> Played> {
         panics::SCENES,
         clocks::SCENES,
         passes::SCENES,
+        one_shard::SCENES,
         trips::SCENES,
         gathered::SCENES,
     ]

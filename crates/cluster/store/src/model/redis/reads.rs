@@ -73,6 +73,13 @@ impl Redis {
                     self.sequencer.optimistic_reads.validate(shard, request),
                 ));
             }
+            Query::Run(ref run)
+                if self.sequencer.locks.is_ahead_of(&read.query, shard.applied.index)
+                    && kv::has_several_slots(run) =>
+            {
+                // C14: it would combine locked slots from before their batch with later writes to its other slots.
+                return Ok(Served::AfterQueue(None));
+            }
             Query::Run(_) | Query::RunIn(_) => {
                 if let Some(part) = contain(|| kv::part(view, spaces, time, &read.query, None))? {
                     let first = (part, || -> Snapshot { engine.snapshot() });

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_model_common::sessions::{self, Standing};
 use quorate_model_common::{Spaces, Txn, panics};
-use quorate_model_redis::scripts::{self, Runner, Setting};
+use quorate_model_redis::scripts::{self, FreeSlots, Runner, Setting};
 use quorate_model_redis::{self as kv, EntryTime, Generations, KeyCounts};
 use quorate_proto::{Answer, Command, KeyEvents, Op, Ran, SessionTotals, SessionWrite};
 use quorate_storage::ShardId;
@@ -35,6 +35,7 @@ pub(crate) struct Round {
     pub(super) key_events: KeyEvents,
     pub(crate) cluster_version: u16,
     pub(super) audience: Arc<Audience>,
+    pub(super) free_slots: FreeSlots,
     /// The writes, with absolute deadlines and checked watches. The first one has a script.
     pub(super) writes: Vec<(Op, Option<SessionWrite>)>,
     /// Smaller effects are left to the reactor to encode.
@@ -179,7 +180,7 @@ impl Round {
             let answer = kv::apply(txn, self.spaces.data, self.time, &mut generations, op)?;
             return Ok(Some((None, answer)));
         };
-        let Some(ran) = scripts::run(txn, setting, (database, slot), run, runner)? else {
+        let Some(ran) = scripts::run(txn, setting, (database, slot, &self.free_slots), run, runner)? else {
             return Ok(None);
         };
         let answer = scripts::apply(txn, self.spaces, &ran)?;

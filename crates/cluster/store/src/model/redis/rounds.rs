@@ -39,11 +39,7 @@ fn fits_round(op: &Op) -> bool {
 
 /// Whether a write's keys are still in this shard, and have not been split off.
 fn belongs_to(shard: &ShardState<'_>, op: &Op) -> bool {
-    kv::address_of_op(op).is_none_or(|address| shard.descriptor.has(&address))
-        && shard
-            .descriptor
-            .gave_away(|| kv::dedicated::unsplittable_of_op(op))
-            .is_none()
+    crate::model::moved_address_of_op(shard.descriptor, op).is_none()
 }
 
 impl Sequencer {
@@ -121,6 +117,7 @@ impl Sequencer {
             key_events: pubsub.key_events(),
             cluster_version,
             audience: Arc::clone(pubsub.audience()),
+            free_slots: self.locks.free_slots(shard, cluster_version),
             writes: resolved,
             is_killed: Arc::default(),
             large_bytes: usize::MAX,

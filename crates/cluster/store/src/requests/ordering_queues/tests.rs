@@ -25,6 +25,7 @@ fn routed(order: u64, body: ForwardBody) -> Routed {
         unsure: None,
         own_session: None,
         in_question: None,
+        needs_coordinator: false,
         room: super::AnswerLimit::Any,
     }
 }

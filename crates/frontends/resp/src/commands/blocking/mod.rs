@@ -9,7 +9,7 @@
 
 mod multi_slot;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_api::CUT_OFF;
 use quorate_model_redis::{DATABASES_SLOT, slot_of};
@@ -80,12 +80,15 @@ enum BlockedOn {
     Replicas(Replicas),
 }
 
-/// A WAIT or WAITAOF, which asks one shard after another.
+/// A WAIT or WAITAOF, which asks the shards at once.
 #[derive(Debug)]
 struct Replicas {
     wanted: u32,
     until_us: u64,
+    /// The shards that are still to be asked.
     shards: Vec<ShardId>,
+    /// The shards of the requests in flight, by request id.
+    asked: BTreeMap<u32, ShardId>,
     /// The lowest replica count that a shard has reported so far.
     least: i64,
     /// Builds the reply from that count.
@@ -166,7 +169,7 @@ impl ClientSession {
     }
 
     /// Takes the outcome of a request that has no entry in the reply queue, which may be one of the waits on several
-    /// slots.
+    /// slots, or a WAIT's request to a shard.
     pub(crate) fn complete_wait(
         &mut self,
         entry_id: u32,
@@ -179,6 +182,8 @@ impl ClientSession {
         {
             self.leave_slots(others, ctx);
             self.complete_blocked(outcome, ctx);
+        } else {
+            self.take_replicas(entry_id, outcome, ctx);
         }
     }
 
@@ -194,28 +199,38 @@ impl ClientSession {
 
     /// Takes the outcome of a request of the blocking command.
     pub(crate) fn complete_blocked(&mut self, outcome: ClientOutcome, ctx: &mut ClientContext<'_>) {
-        let Some(blocking) = &mut self.blocking else {
+        let Some(BlockedOn::Keys(blocked)) = self.blocking.as_mut().map(|blocking| &mut blocking.on) else {
             return;
         };
-        let replicas = match &mut blocking.on {
-            BlockedOn::Keys(blocked) => {
-                let step = blocked.take(outcome, self.executing.now_us);
-                let is_taking = blocked.is_taking() && matches!(step, BlockedStep::Ask { .. });
-                if !is_taking && let Some(slots) = self.multi_slot().map(MultiSlotWait::slots_to_leave) {
-                    self.leave_slots(slots, ctx);
-                }
-                return self.take_step(step, ctx);
-            }
-            BlockedOn::Replicas(replicas) => replicas,
+        let step = blocked.take(outcome, self.executing.now_us);
+        let is_taking = blocked.is_taking() && matches!(step, BlockedStep::Ask { .. });
+        if !is_taking && let Some(slots) = self.multi_slot().map(MultiSlotWait::slots_to_leave) {
+            self.leave_slots(slots, ctx);
+        }
+        self.take_step(step, ctx);
+    }
+
+    fn replicas(&mut self) -> Option<&mut Replicas> {
+        match &mut self.blocking.as_mut()?.on {
+            BlockedOn::Replicas(replicas) => Some(replicas),
+            BlockedOn::Keys(_) => None,
+        }
+    }
+
+    /// Takes a shard's answer to a WAIT, unless that has ended.
+    fn take_replicas(&mut self, entry_id: u32, outcome: ClientOutcome, ctx: &mut ClientContext<'_>) {
+        let now_us = self.executing.now_us;
+        let Some(replicas) = self.replicas() else { return };
+        let Some(shard) = replicas.asked.remove(&entry_id) else {
+            return;
         };
-        let is_over = self.executing.now_us >= replicas.until_us;
+        let is_over = now_us >= replicas.until_us;
         match outcome {
             ClientOutcome::Done(Answer::Int(have)) if is_over || have >= replicas.wanted.into() => {
                 replicas.least = replicas.least.min(have);
-                replicas.shards.pop();
             }
-            ClientOutcome::Done(_) => {}
-            outcome if is_worth_repeating(&outcome) && !is_over => {}
+            ClientOutcome::Done(_) => replicas.shards.push(shard),
+            outcome if is_worth_repeating(&outcome) && !is_over => replicas.shards.push(shard),
             outcome => return self.end_blocking(outcome, (0, false), ctx),
         }
         self.ask_replicas(ctx);
@@ -319,28 +334,31 @@ impl ClientSession {
         }
     }
 
+    /// Asks the shards that have yet to report their replicas, or ends the WAIT if all have.
     fn ask_replicas(&mut self, ctx: &mut ClientContext<'_>) {
-        let Some(Blocking {
-            entry_id,
-            on: BlockedOn::Replicas(replicas),
-            ..
-        }) = self.blocking.as_deref()
-        else {
-            return;
-        };
-        let Some(shard) = replicas.shards.last() else {
-            return self.end_blocking(
-                ClientOutcome::Done((replicas.answer)(replicas.least)),
-                (0, false),
-                ctx,
-            );
-        };
-        let body = ForwardBody::Read(Query::Replicas {
-            wanted: replicas.wanted,
-        });
-        self.send(*entry_id, Part::to_shard(*shard, body), None, ctx);
-        if let Some(request) = ctx.forward_last() {
-            request.timeout_ms = hold_timeout_ms(replicas.until_us, self.executing.now_us);
+        let asked_max = self.limits().pipeline_depth_max.max(1);
+        loop {
+            let entry_id = self.replies.detached_id();
+            let Some(replicas) = self
+                .replicas()
+                .filter(|replicas| replicas.asked.len() < asked_max)
+            else {
+                return;
+            };
+            let Some(shard) = replicas.shards.pop() else {
+                if replicas.asked.is_empty() {
+                    let answer = (replicas.answer)(replicas.least);
+                    self.end_blocking(ClientOutcome::Done(answer), (0, false), ctx);
+                }
+                return;
+            };
+            replicas.asked.insert(entry_id, shard);
+            let (wanted, until_us) = (replicas.wanted, replicas.until_us);
+            let body = ForwardBody::Read(Query::Replicas { wanted });
+            self.send(entry_id, Part::to_shard(shard, body), None, ctx);
+            if let Some(request) = ctx.forward_last() {
+                request.timeout_ms = hold_timeout_ms(until_us, self.executing.now_us);
+            }
         }
     }
 
@@ -519,6 +537,7 @@ fn wait_for_replicas(
             wanted,
             until_us,
             shards,
+            asked: BTreeMap::new(),
             least: i64::MAX,
             answer,
         };

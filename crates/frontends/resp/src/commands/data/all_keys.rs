@@ -3,6 +3,8 @@
 //! In cluster mode they cover only the shards that this node leads, because cluster clients ask every node and combine
 //! the answers. `cluster::leader_changes` makes sure that no shard is missed when its leader changes meanwhile.
 
+use std::collections::BTreeMap;
+
 use quorate_model_redis::DATABASES_SLOT;
 use quorate_model_redis::commands::listing::{SCAN_COUNT, parse_cursor, position, scan_options};
 use quorate_proto::{Feature, ForwardBody, Op, ScanPosition};
@@ -91,7 +93,7 @@ fn scan(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -
 /// KEYS pattern
 fn keys(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let mut key_scan =
-        KeyScan::new(Goal::Keys(0, Vec::new()), session, PAGE_KEYS).with_snapshot(session, ctx);
+        KeyScan::new(Goal::Keys(0, BTreeMap::new()), session, PAGE_KEYS).with_snapshot(session, ctx);
     key_scan.pattern = Some(args.bytes(1)).filter(|pattern| pattern != "*");
     session.send_with_stable_leaders(ctx, |session, ctx| session.send_scan(ctx, key_scan))
 }

@@ -4,7 +4,11 @@
 //! read from snapshots (a listing) where the cluster supports that, and restart if a shard loses its snapshot. In
 //! cluster mode the cursor of SCAN also has a stamp, a hash of the shards' leaders, by which a later call notices that
 //! they have changed.
+//!
+//! KEYS and DBSIZE ask all shards at once. SCAN and RANDOMKEY usually need only one, so they ask one at a time until a
+//! whole shard has had too few keys. Then they ask all further ones at once, and use their pages in order.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -35,9 +39,9 @@ const ATTEMPTS: u64 = 4;
 pub(crate) enum Goal {
     /// One page, and the cursor after it (SCAN).
     Page(Vec<Bytes>),
-    /// All keys (KEYS): their number, and the pages. Each page is encoded on arrival, so that finishing takes little
-    /// time.
-    Keys(usize, Vec<Bytes>),
+    /// All keys (KEYS): their number, and the pages by their positions. Each page is encoded on arrival, so that
+    /// finishing takes little time.
+    Keys(usize, BTreeMap<ScanPosition, Bytes>),
     /// The number of keys (DBSIZE).
     Count(u64),
     /// The first key that is found (RANDOMKEY).
@@ -48,7 +52,7 @@ pub(crate) enum Goal {
 #[derive(Debug)]
 pub(crate) struct KeyScan {
     pub(crate) goal: Goal,
-    /// Where the next page begins.
+    /// Where the next page begins. For KEYS and DBSIZE, where the shards begin that were not asked yet.
     pub(crate) from: ScanPosition,
     pub(crate) end_slot: u16,
     /// The most keys that the next request looks at.
@@ -67,14 +71,30 @@ pub(crate) struct KeyScan {
     listings: Option<Range<u64>>,
     /// In database 0: whether the coordinator has yet to make all shards take their snapshots.
     awaits_views: bool,
-    /// The end of the slots that the request in flight covers.
-    pub(crate) page_end_slot: u16,
+    /// The pages that were asked for together, in order. After its answer, a page of KEYS or DBSIZE stands for the rest
+    /// of its slots.
+    pages: Vec<Page>,
+    /// The most pages that are asked for together.
+    pages_max: usize,
+    /// Whether a whole shard has had too few keys for a SCAN or a RANDOMKEY.
+    is_sparse: bool,
+}
+
+/// A request for keys of one shard.
+#[derive(Debug)]
+struct Page {
+    from: ScanPosition,
+    end_slot: u16,
+    /// Whether it begins at the shard's first slot.
+    is_whole_shard: bool,
+    /// The outcome, until it is used.
+    outcome: Option<ClientOutcome>,
 }
 
 /// The next step of a scan.
 pub(crate) enum Next {
-    /// Send this request.
-    Request(Part),
+    /// Send these requests.
+    Requests(Vec<Part>),
     /// The scan is finished.
     Done,
     /// The scan has failed with this error.
@@ -100,7 +120,9 @@ impl KeyScan {
             stamp: None,
             listings: None,
             awaits_views: false,
-            page_end_slot: 0,
+            pages: Vec::new(),
+            pages_max: session.limits().pipeline_depth_max.max(1),
+            is_sparse: false,
         }
     }
 
@@ -126,10 +148,11 @@ impl KeyScan {
             ));
         };
         numbers.start += 1;
+        self.pages.clear();
         self.awaits_views = self.database == 0;
         self.from = ScanPosition::default();
         match &mut self.goal {
-            Goal::Keys(total, pages) => (*total, *pages) = (0, Vec::new()),
+            Goal::Keys(total, pages) => (*total, *pages) = (0, BTreeMap::new()),
             Goal::Count(total) => *total = 0,
             Goal::Page(_) | Goal::Any(_) => {}
         }
@@ -169,8 +192,13 @@ impl KeyScan {
         }
     }
 
-    /// The request for the next page.
-    pub(crate) fn next(&mut self, ctx: &ClientContext<'_>) -> Next {
+    /// Whether the scan needs every key, so that its pages can be used in any order.
+    fn needs_all(&self) -> bool {
+        matches!(self.goal, Goal::Keys(..) | Goal::Count(_))
+    }
+
+    /// The requests for the next pages: the unfinished ones, and those of further shards.
+    fn next(&mut self, ctx: &ClientContext<'_>) -> Next {
         if let Some(numbers) = self.listings.as_ref().filter(|_| self.awaits_views) {
             let work = Work::Moment {
                 view: numbers.start,
@@ -182,36 +210,63 @@ impl KeyScan {
                 work,
             }
             .into_body(false);
-            return Next::Request(Part::to_slot(COORDINATOR_SLOT, body));
+            self.pages = vec![Page {
+                from: self.from,
+                end_slot: self.from.slot,
+                is_whole_shard: false,
+                outcome: None,
+            }];
+            return Next::Requests(vec![Part::to_slot(COORDINATOR_SLOT, body)]);
         }
-        let route = ctx
-            .node
-            .covered(self.mode)
-            .find(|route| route.span.slots().end > self.from.slot);
-        let route = route.filter(|route| route.span.first_slot().max(self.from.slot) < self.end_slot);
-        if route.is_none() && matches!(self.goal, Goal::Any(None)) && !self.has_wrapped {
+        self.add_pages(ctx);
+        if !self.pages.is_empty() {
+            return Next::Requests(self.pages.iter().map(|page| self.request(page)).collect());
+        }
+        if matches!(self.goal, Goal::Any(None)) && !self.has_wrapped {
             self.has_wrapped = true;
             self.from = ScanPosition::default();
             return self.next(ctx);
         }
-        let Some(route) = route else {
-            // In proxy mode every slot has a shard, unless this node does not know the shards yet.
-            return match self.mode {
-                RouteMode::Proxy if self.from.slot < self.end_slot => no_shard(),
-                _ => {
-                    self.from = start_of(self.end_slot);
-                    Next::Done
-                }
-            };
-        };
-        if route.span.first_slot() > self.from.slot {
-            match self.mode {
-                RouteMode::Proxy => return no_shard(),
-                RouteMode::Redirect => self.from = start_of(route.span.first_slot()),
-            }
+        // In proxy mode every slot has a shard, unless this node does not know the shards yet.
+        if self.mode == RouteMode::Proxy && self.from.slot < self.end_slot {
+            return Next::Failed(failure::unavailable(Refusal::NoShard));
         }
-        self.page_end_slot = route.span.slots().end.min(self.end_slot);
-        let (from, end_slot, limit) = (self.from, self.page_end_slot, self.limit);
+        self.from = start_of(self.end_slot);
+        Next::Done
+    }
+
+    /// Adds a page for each further shard that is to be asked now.
+    fn add_pages(&mut self, ctx: &ClientContext<'_>) {
+        let pages_max = if self.needs_all() || self.is_sparse {
+            self.pages_max
+        } else {
+            1
+        };
+        let mut from = self.from;
+        for slots in ctx.node.covered(self.mode).map(|route| route.span.slots()) {
+            if slots.end <= from.slot {
+                continue;
+            }
+            let is_gap = slots.start > from.slot && self.mode == RouteMode::Proxy;
+            if is_gap || slots.start.max(from.slot) >= self.end_slot || self.pages.len() >= pages_max {
+                break;
+            }
+            let end_slot = slots.end.min(self.end_slot);
+            self.pages.push(Page {
+                from: from.max(start_of(slots.start)),
+                end_slot,
+                is_whole_shard: from <= start_of(slots.start),
+                outcome: None,
+            });
+            from = start_of(end_slot);
+        }
+        if self.needs_all() {
+            self.from = from;
+        }
+    }
+
+    fn request(&self, page: &Page) -> Part {
+        let (from, end_slot, limit) = (page.from, page.end_slot, self.limit);
         let pattern = self.pattern.clone();
         let count_only = matches!(self.goal, Goal::Count(_));
         let query = if self.database == 0 && self.kind.is_none() && self.listings.is_none() {
@@ -240,79 +295,116 @@ impl KeyScan {
                 None => Query::ScanIn(page),
             }
         };
-        Next::Request(Part::to_slot(self.from.slot, ForwardBody::Read(query)))
+        Part::to_slot(from.slot, ForwardBody::Read(query))
     }
 
-    /// Takes a page, and continues.
-    pub(crate) fn take(&mut self, outcome: ClientOutcome, ctx: &ClientContext<'_>) -> Next {
+    /// Takes the outcome of one of the requests.
+    pub(crate) fn take(&mut self, part: usize, outcome: ClientOutcome) {
+        let page = &mut self.pages[part];
+        match (&mut self.goal, &outcome) {
+            (Goal::Keys(total, pages), ClientOutcome::Done(Answer::Page { next, keys, .. }))
+                if page.is_advanced_by(*next) =>
+            {
+                *total += keys.len();
+                // Bulk strings are the same in RESP2 and RESP3.
+                let keys = encoded(Protocol::Resp2, |writer| {
+                    keys.iter().for_each(|key| writer.bulk(key))
+                });
+                pages.insert(page.from, keys);
+                page.from = next.unwrap_or(page.end());
+            }
+            (Goal::Count(total), ClientOutcome::Done(Answer::Page { next, count, .. }))
+                if page.is_advanced_by(*next) =>
+            {
+                *total += count;
+                page.from = next.unwrap_or(page.end());
+            }
+            _ => page.outcome = Some(outcome),
+        }
+    }
+
+    /// Continues when all requests have their outcomes.
+    pub(crate) fn go_on(&mut self, ctx: &ClientContext<'_>) -> Next {
+        let pages = std::mem::take(&mut self.pages);
         if self.widen(ctx) {
             return self.next(ctx);
         }
-        let page_end = start_of(self.page_end_slot);
-        match outcome {
-            ClientOutcome::Done(Answer::Page { next, keys, count }) => {
-                let next = next.unwrap_or(page_end);
-                if next <= self.from {
-                    return Next::Failed(failure::unavailable("the scan made no progress"));
+        for (nth, mut page) in pages.into_iter().enumerate() {
+            let (next, keys) = match page.outcome.take() {
+                None => {
+                    self.pages.extend((page.from < page.end()).then_some(page));
+                    continue;
                 }
-                self.from = next;
-                match &mut self.goal {
-                    Goal::Page(page) => {
-                        self.limit = self.limit.saturating_sub(keys.len() as u32);
-                        page.extend(keys);
-                    }
-                    Goal::Keys(total, pages) => {
-                        *total += keys.len();
-                        // Bulk strings are the same in RESP2 and RESP3.
-                        pages.push(encoded(Protocol::Resp2, |writer| {
-                            keys.iter().for_each(|key| writer.bulk(key))
-                        }));
-                    }
-                    Goal::Count(total) => *total += count,
-                    Goal::Any(found) => *found = keys.into_iter().next(),
+                Some(ClientOutcome::Done(Answer::Page { next, keys, .. })) if page.is_advanced_by(next) => {
+                    (next.unwrap_or(page.end()), keys)
                 }
+                Some(outcome) => return self.take_other(outcome, ctx),
+            };
+            // The page was asked for before the earlier ones had used a part of the limit.
+            if nth > 0 && keys.len() > self.limit as usize && matches!(self.goal, Goal::Page(_)) {
+                return Next::Done;
             }
-            ClientOutcome::Done(Answer::Error(error)) => return Next::Failed(error.to_string().into_bytes()),
-            ClientOutcome::Done(_) if self.awaits_views => self.awaits_views = false,
-            ClientOutcome::Done(Answer::Nil) if self.listings.is_some() => return self.restart(ctx),
-            ClientOutcome::Done(_) => {
-                return Next::Failed(failure::unavailable("the shard did not return a page of keys"));
+            self.from = next;
+            let is_at_end = next == page.end();
+            if self.has_enough(keys, is_at_end) {
+                // If this was the last shard, the cursor says so at once, which spares the client an empty page.
+                let mut routes = ctx.node.covered(self.mode);
+                if self.mode == RouteMode::Redirect && routes.all(|route| route.span.slots().end <= next.slot)
+                {
+                    self.from = start_of(self.end_slot);
+                }
+                return Next::Done;
             }
-            ClientOutcome::Redirect { .. } => return Next::Failed(LEADERS_CHANGED.to_string().into_bytes()),
-            ClientOutcome::NotApplied(refusal) => return Next::Failed(failure::unavailable(refusal)),
-            ClientOutcome::Unknown(reason) => {
-                return Next::Failed(failure::unavailable(failure::unknown_reason(reason)));
+            if !is_at_end {
+                break;
             }
-        }
-        if matches!(self.goal, Goal::Any(Some(_))) {
-            return Next::Done;
-        }
-        // A page that is not full at the end of a shard continues in the next. So, as in Redis, a database with fewer
-        // keys than COUNT is scanned in one call.
-        let continues = self.from == page_end && self.limit > 0;
-        if let Goal::Page(page) = &self.goal
-            && !(continues && page.iter().map(Bytes::len).sum::<usize>() < SLICE_BYTES)
-        {
-            // If this was the last shard, the cursor says so at once, which spares the client an empty page.
-            let left = ctx
-                .node
-                .covered(self.mode)
-                .any(|route| route.span.slots().end > self.from.slot);
-            if !left && self.mode == RouteMode::Redirect {
-                self.from = start_of(self.end_slot);
-            }
-            return Next::Done;
+            self.is_sparse |= page.is_whole_shard;
         }
         self.next(ctx)
+    }
+
+    /// Takes the keys of the next page of a SCAN or a RANDOMKEY. Returns whether the command ends with it.
+    fn has_enough(&mut self, keys: Vec<Bytes>, is_at_end: bool) -> bool {
+        match &mut self.goal {
+            // A page that is not full at the end of a shard continues in the next. So, as in Redis, a database with
+            // fewer keys than COUNT is scanned in one call.
+            Goal::Page(page) => {
+                self.limit = self.limit.saturating_sub(keys.len() as u32);
+                page.extend(keys);
+                !is_at_end || self.limit == 0 || page.iter().map(Bytes::len).sum::<usize>() >= SLICE_BYTES
+            }
+            Goal::Any(found) => {
+                *found = keys.into_iter().next();
+                found.is_some()
+            }
+            Goal::Keys(..) | Goal::Count(_) => unreachable!("their pages are used on arrival"),
+        }
+    }
+
+    /// Continues after an outcome that is no usable page.
+    fn take_other(&mut self, outcome: ClientOutcome, ctx: &ClientContext<'_>) -> Next {
+        Next::Failed(match outcome {
+            ClientOutcome::Done(Answer::Page { .. }) => failure::unavailable("the scan made no progress"),
+            ClientOutcome::Done(Answer::Error(error)) => error.to_string().into_bytes(),
+            ClientOutcome::Done(_) if self.awaits_views => {
+                self.awaits_views = false;
+                return self.next(ctx);
+            }
+            ClientOutcome::Done(Answer::Nil) if self.listings.is_some() => return self.restart(ctx),
+            ClientOutcome::Done(_) => failure::unavailable("the shard did not return a page of keys"),
+            ClientOutcome::Redirect { .. } => LEADERS_CHANGED.to_string().into_bytes(),
+            ClientOutcome::NotApplied(refusal) => failure::unavailable(refusal),
+            ClientOutcome::Unknown(reason) => failure::unavailable(failure::unknown_reason(reason)),
+        })
     }
 
     /// Takes the reply out if it is so long that it must be encoded in slices.
     pub(crate) fn take_long(&mut self) -> Option<Unwritten> {
         match &mut self.goal {
-            Goal::Keys(total, pages) if pages.iter().map(Bytes::len).sum::<usize>() > SLICE_BYTES => {
+            Goal::Keys(total, pages) if pages.values().map(Bytes::len).sum::<usize>() > SLICE_BYTES => {
                 Some(Unwritten::of(
                     Piece::Array(*total),
-                    std::mem::take(pages).into_iter().map(Piece::Encoded),
+                    std::mem::take(pages).into_values().map(Piece::Encoded),
                 ))
             }
             _ => None,
@@ -326,7 +418,7 @@ impl KeyScan {
             Goal::Any(Some(key)) => return writer.bulk(key),
             Goal::Keys(total, pages) => {
                 writer.array(*total);
-                return writer.encoded(pages);
+                return writer.encoded(&Vec::from_iter(pages.values().cloned()));
             }
             Goal::Page(keys) => {
                 writer.array(2);
@@ -343,6 +435,17 @@ impl KeyScan {
     }
 }
 
+impl Page {
+    fn end(&self) -> ScanPosition {
+        start_of(self.end_slot)
+    }
+
+    /// Whether an answer that continues at `next` has made progress.
+    fn is_advanced_by(&self, next: Option<ScanPosition>) -> bool {
+        next.unwrap_or(self.end()) > self.from
+    }
+}
+
 /// A hash of the current leaders for a cursor. Never 0, which the cursors of older releases have.
 fn stamp(ctx: &ClientContext<'_>) -> u64 {
     1 + ctx.node.leaders.digest % (ALL_SHARDS - 1)
@@ -352,19 +455,15 @@ fn start_of(slot: u16) -> ScanPosition {
     ScanPosition { slot, hash: 0 }
 }
 
-fn no_shard() -> Next {
-    Next::Failed(failure::unavailable(Refusal::NoShard))
-}
-
 impl ClientSession {
     /// Starts a scan, whose result becomes the reply.
     pub(crate) fn send_scan(&mut self, ctx: &mut ClientContext<'_>, mut key_scan: KeyScan) {
         match key_scan.next(ctx) {
             Next::Failed(text) => self.reply(|writer| writer.error(&text)),
             Next::Done => self.reply(|writer| key_scan.write(writer)),
-            Next::Request(request) => {
-                let slot = key_scan.from.slot;
-                self.send_parts(ctx, (slot, false, Gather::KeyScan(key_scan)), vec![request]);
+            Next::Requests(parts) => {
+                let slot = key_scan.pages[0].from.slot;
+                self.send_parts(ctx, (slot, false, Gather::KeyScan(key_scan)), parts);
             }
         }
     }

@@ -77,7 +77,7 @@ pub(crate) fn exists(
     read_each(session, spec, args, ctx, (Gather::Sum(0), exists))
 }
 
-/// Sends a read with one request for each key, validated if it has several.
+/// Sends a read with one request for each key or shard, validated if it has several keys.
 fn read_each(
     session: &mut ClientSession,
     spec: &CommandSpec,
@@ -99,10 +99,19 @@ fn read_each(
         return data::send_whole(session, spec, args, ctx);
     }
     let entry_id = session.replies.next();
-    let validated_read = ValidatedRead::new(args, session.stream(), ctx.node.is_atomic);
-    let make: MakePart = validated_read::read_key;
-    session.send_group(ctx, args, (slot, is_write, gather), (keys, make));
-    session.slots_to_validate.add(entry_id, args);
+    let mut validated_read = ValidatedRead::new(args, session.stream(), ctx.node.is_atomic);
+    let by_shard = (session.slots_to_validate.are_all_in_flight(&session.replies))
+        .then(|| validated_read.read_by_shard(ctx.node, session.limits().pipeline_depth_max));
+    match by_shard.flatten() {
+        Some(parts) => session.send_parts(ctx, (slot, is_write, gather), parts),
+        None => session.send_group(
+            ctx,
+            args,
+            (slot, is_write, gather),
+            (keys, validated_read::read_key),
+        ),
+    }
+    (session.slots_to_validate).add(entry_id..session.replies.next(), &validated_read);
     if let Some(Entry::Group(group)) = session.replies.get_mut(entry_id) {
         group.validated_read = Some(Box::new(validated_read));
     }

@@ -4,25 +4,32 @@
 //! existed together at a moment between the two rounds. Otherwise the command falls back to a transaction at the
 //! coordinator.
 //!
+//! The keys of a shard are read in one request, so a command whose keys lie in one shard needs no validation. But the
+//! store orders a connection's requests by slot. While other commands of the connection are in flight, each key therefore
+//! gets a request of its own, which follows those on its slot.
+//!
 //! A transaction's reply has a size limit, which MGET did not have in older releases. So unless the cluster is set to
 //! atomic, a reply that is too long for a transaction is served from the unvalidated reads.
 //!
 //! Codes such as Q4 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_model_redis::slot_of;
 use quorate_proto::{
-    Answer, COORDINATOR_SLOT, CrossShard, ForwardBody, OptimisticAnswer, OptimisticRead, Query, ReadVersion,
-    Token, ValidateRead,
+    Answer, COORDINATOR_SLOT, CommandError, CrossShard, ForwardBody, OptimisticAnswer, OptimisticRead, Query,
+    ReadVersion, Token, ValidateRead,
 };
 use quorate_storage::ShardId;
 
 use super::Prepared;
 use crate::commands::table::CommandSpec;
 use crate::connection::pipeline::PipelineOrder;
-use crate::connection::{ClientContext, ClientSession, Part};
+use crate::connection::reply_queue::ReplyQueue;
+use crate::connection::scatter_gather::Gather;
+use crate::connection::{ClientContext, ClientSession, NodeView, Part};
 use crate::wire::Args;
 
 /// The state of one MGET or EXISTS.
@@ -31,8 +38,14 @@ pub(crate) struct ValidatedRead {
     args: Args,
     stream: u64,
     stage: Stage,
+    /// The slot of each key.
+    slots: Vec<u16>,
+    /// For each read of several keys in flight, the indexes of these keys. Empty if each key has a read of its own.
+    shares: Vec<Vec<u32>>,
+    /// The keys that such a read has left out, because of a split or because its answer was full.
+    unread: Vec<u32>,
     /// For each shard and term: the earliest version that was read, and the slots that were read.
-    seen: BTreeMap<(ShardId, u64), (ReadVersion, BTreeSet<u16>)>,
+    seen: BTreeMap<(ShardId, u64), (ReadVersion, Vec<u16>)>,
     /// Whether some shard was read at more than one version.
     has_mixed_versions: bool,
     has_changed: bool,
@@ -53,14 +66,16 @@ enum Stage {
 
 /// The optimistic read of one key.
 pub(crate) fn read_key(args: &Args, part: usize) -> Part {
+    read_keys(args, slot_of(args.get(part + 1)), &[part as u32])
+}
+
+/// The optimistic read of the keys with these indexes, the first of which has `slot`.
+fn read_keys(args: &Args, slot: u16, keys: &[u32]) -> Part {
     let request = OptimisticRead {
-        keys: vec![args.bytes(part + 1)],
+        keys: keys.iter().map(|key| args.bytes(*key as usize + 1)).collect(),
         wants_values: args.is(0, "mget"),
     };
-    read(
-        slot_of(args.get(part + 1)),
-        Query::OptimisticRead(Box::new(request)),
-    )
+    read(slot, Query::OptimisticRead(Box::new(request)))
 }
 
 fn read(slot: u16, query: Query) -> Part {
@@ -77,6 +92,9 @@ impl ValidatedRead {
             args: args.clone(),
             stream,
             stage: Stage::Read,
+            slots: args.iter().skip(1).map(slot_of).collect(),
+            shares: Vec::new(),
+            unread: Vec::new(),
             seen: BTreeMap::new(),
             has_mixed_versions: false,
             has_changed: false,
@@ -90,17 +108,39 @@ impl ValidatedRead {
         self.stage == Stage::Read
     }
 
-    /// Takes an answer. For an optimistic read, returns what GET or EXISTS would have answered.
-    pub(crate) fn take(&mut self, part: usize, answer: Answer) -> Option<Answer> {
+    /// One read for each shard that has some of the keys. `None` if these are more than `parts_max`.
+    pub(crate) fn read_by_shard(&mut self, node: &NodeView, parts_max: usize) -> Option<Vec<Part>> {
+        self.unread = (0..self.slots.len() as u32).collect();
+        let parts = self.read_unread(node);
+        if parts.len() > parts_max {
+            self.shares.clear();
+            return None;
+        }
+        Some(parts)
+    }
+
+    fn read_unread(&mut self, node: &NodeView) -> Vec<Part> {
+        let route_of = |key: u32| {
+            let slot = self.slots[key as usize];
+            (node.routes).partition_point(|route| route.span.slots().end <= slot)
+        };
+        let mut keys = Vec::from_iter(self.unread.drain(..).map(|key| (route_of(key), key)));
+        keys.sort_unstable();
+        let shares = keys.chunk_by(|one, other| one.0 == other.0);
+        self.shares = Vec::from_iter(shares.map(|share| share.iter().map(|(_, key)| *key).collect()));
+        self.shares.sort_unstable_by_key(|share| share[0]);
+        let read = |share: &Vec<u32>| read_keys(&self.args, self.slots[share[0] as usize], share);
+        self.shares.iter().map(read).collect()
+    }
+
+    /// Takes an answer, and puts the values of an optimistic read into `reply`. Returns an error that fails the command.
+    pub(crate) fn take(&mut self, part: usize, answer: Answer, reply: &mut Gather) -> Option<Answer> {
         match self.stage {
             Stage::Read if matches!(answer, Answer::Error(_)) => return Some(answer),
-            Stage::Read => {
-                let found = self.take_read(part, &answer);
-                self.has_changed |= found.is_none();
-                self.has_fallback &= found.is_some();
-                self.bytes += found.as_ref().map_or(0, Answer::bytes);
-                return found;
-            }
+            Stage::Read => match OptimisticAnswer::of(&answer) {
+                Some(found) => return self.take_read(part, found, reply),
+                None => (self.has_changed, self.has_fallback) = (true, false),
+            },
             Stage::Validation => self.has_changed |= answer != Answer::Ok,
             // MGET and EXISTS can fail only by exceeding a limit.
             Stage::Transaction if self.has_fallback && is_error(&answer) => {}
@@ -109,18 +149,41 @@ impl ValidatedRead {
         None
     }
 
-    fn take_read(&mut self, part: usize, answer: &Answer) -> Option<Answer> {
-        let OptimisticAnswer { mark, mut answers } = OptimisticAnswer::of(answer)?;
+    fn take_read(&mut self, part: usize, found: OptimisticAnswer, reply: &mut Gather) -> Option<Answer> {
+        let OptimisticAnswer { mark, answers } = found;
         let seen = self.seen.entry((mark.shard, mark.term.0));
-        let (earliest, slots) = seen.or_insert((mark, BTreeSet::new()));
+        let (earliest, slots) = seen.or_insert((mark, Vec::new()));
         self.has_mixed_versions |= *earliest != mark;
         earliest.index = earliest.index.min(mark.index);
-        slots.insert(slot_of(self.args.get(part + 1)));
-        answers.pop()?
+        let (only, mut answers) = ([part as u32], answers.into_iter());
+        let keys = self.shares.get(part).map_or(&only[..], Vec::as_slice);
+        for (nth, key) in keys.iter().enumerate() {
+            let Some(answer) = answers.next().flatten() else {
+                // A shard always answers for the key by which the read was routed, so the reads make progress.
+                if nth > 0 {
+                    self.unread.push(*key);
+                } else {
+                    (self.has_changed, self.has_fallback) = (true, false);
+                }
+                continue;
+            };
+            slots.push(self.slots[*key as usize]);
+            self.bytes += answer.bytes();
+            match answer {
+                // MGET replies null for a key of another type.
+                Answer::Error(CommandError::WrongType) => {}
+                Answer::Error(_) => return Some(answer),
+                answer => reply.put(*key as usize, answer),
+            }
+        }
+        None
     }
 
     /// The requests of the next stage, once all earlier ones are answered. Empty if the reply is final.
-    pub(crate) fn next(&mut self) -> Vec<Part> {
+    pub(crate) fn next(&mut self, node: &NodeView) -> Vec<Part> {
+        if !self.unread.is_empty() {
+            return self.read_unread(node);
+        }
         if self.has_fallback && self.bytes > quorate_model_redis::VALUE_BYTES_MAX as usize {
             return Vec::new();
         }
@@ -133,8 +196,9 @@ impl ValidatedRead {
             return Vec::new();
         }
         self.stage = Stage::Validation;
-        let validation = |(mark, slots): (ReadVersion, BTreeSet<u16>)| {
-            let slots = Vec::from_iter(slots);
+        let validation = |(mark, mut slots): (ReadVersion, Vec<u16>)| {
+            slots.sort_unstable();
+            slots.dedup();
             read(
                 slots[0],
                 Query::ValidateRead(Box::new(ValidateRead { slots, mark })),
@@ -165,12 +229,31 @@ pub(crate) struct SlotsToValidate {
     slots: BTreeSet<u16>,
     /// The entry id of the newest of these reads.
     last: u32,
+    /// The latest consecutive entries of the reply queue that all belong to validated reads.
+    entries: Range<u32>,
 }
 
 impl SlotsToValidate {
-    pub(crate) fn add(&mut self, entry_id: u32, args: &Args) {
-        self.slots.extend(args.iter().skip(1).map(slot_of));
-        self.last = entry_id;
+    /// Adds a read that has just got these entries.
+    pub(crate) fn add(&mut self, entries: Range<u32>, read: &ValidatedRead) {
+        self.slots.extend(&read.slots);
+        self.last = entries.start;
+        self.add_entries(entries);
+    }
+
+    /// Adds the entries that a read has just got for further requests.
+    pub(crate) fn add_entries(&mut self, entries: Range<u32>) {
+        if self.entries.end != entries.start {
+            self.entries.start = entries.start;
+        }
+        self.entries.end = entries.end;
+    }
+
+    /// Whether no other commands than validated reads are in flight. None of these shares a slot with a new read, which
+    /// would have been postponed.
+    pub(crate) fn are_all_in_flight(&self, replies: &ReplyQueue) -> bool {
+        let Range { start, end } = self.entries;
+        replies.is_empty() || end == replies.next() && replies.len() <= end.wrapping_sub(start) as usize
     }
 
     #[inline]

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_acl::{Denial, Login, Table};
 use quorate_model_redis::scripts::{ScriptCall, Shard};
-use quorate_model_redis::{KEY_BYTES_MAX, commands, slot_of};
+use quorate_model_redis::{KEY_BYTES_MAX, commands};
 use quorate_proto::{Feature, RedisVersion, Reply, Token};
 
 use super::node_calls::ScriptNode;
@@ -210,8 +210,10 @@ impl Caller {
         words: &[Bytes],
     ) -> Option<String> {
         let mut has_other_slot = false;
-        if let Some(slot) = shard.only_slot {
-            spec.each_key(args, |at, _| has_other_slot |= slot != slot_of(args.get(at)));
+        if let Some(scope) = shard.scope {
+            spec.each_key(args, |at, _| {
+                has_other_slot |= !scope.has(args.get(at), self.may_cross)
+            });
         }
         if has_other_slot {
             return Some(format!(

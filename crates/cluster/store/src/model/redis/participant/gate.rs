@@ -11,7 +11,7 @@ use quorate_proto::{Answer, Feature, Finish, LockSlots, Op, Prepare, Query, Rele
 use quorate_raft::{Entry, Payload, Term};
 use quorate_storage::engine::EngineError;
 
-use super::locks::{Batch, Phase, lock_token_of};
+use super::locks::{Batch, Phase, SLOW_TICKS, lock_token_of};
 use super::prepared;
 use super::slots::Slots;
 use crate::model::context::ShardState;
@@ -324,6 +324,21 @@ impl Sequencer {
             if matches!(batch.phase, Phase::Locked { until_us } if timeouts.has_passed(until_us)) {
                 self.locks.counts.timed_out += 1;
                 self.end_batch(shard);
+            }
+        }
+        let just_slow = self
+            .locks
+            .batch
+            .as_ref()
+            .filter(|batch| batch.ticks == SLOW_TICKS);
+        if let Some(batch) = just_slow {
+            // R8: reads of unlocked slots stop waiting for the writes that came before them.
+            let is_free = |request: &Waiting| {
+                matches!(request, Waiting::Read(read)
+                    if !matches!(read.query, Query::LockSlots(_)) && !batch.marked.stop_read(&read.query))
+            };
+            for read in self.locks.queue.take(is_free) {
+                self.queue.push(read);
             }
         }
         if self.locks.slow_batch().is_some() {

@@ -1,5 +1,8 @@
 //! The requests that wait for slots that a cross-shard batch has locked, in the order of their arrival.
 
+use quorate_proto::Query;
+
+use super::slots::Slots;
 use crate::pending::waiting::Waiting;
 
 /// Once a shard's queue has so many bytes, further requests go back to their nodes (backpressure).
@@ -11,6 +14,8 @@ const REQUEST_BYTES: usize = 1 << 10;
 pub(crate) struct LockQueue {
     requests: Vec<Waiting>,
     bytes: usize,
+    /// The slots of the writes on several slots that have entered the queue. Only some of these may be locked.
+    written: Slots,
 }
 
 impl LockQueue {
@@ -24,8 +29,16 @@ impl LockQueue {
             return Some(request);
         }
         self.bytes += bytes_of(&request);
+        if let Waiting::Write(queued) = &request {
+            self.written.add_if_several(&queued.op);
+        }
         self.requests.push(request);
         None
+    }
+
+    /// Whether a write on several slots has entered the queue, and has a slot of this read.
+    pub(super) fn writes_slot_of(&self, query: &Query) -> bool {
+        !self.written.is_empty() && self.written.stop_read(query)
     }
 
     /// Takes out the chosen requests, in order.

@@ -2,7 +2,8 @@
 //!
 //! Codes such as C5 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{BatchId, LockToken, Op, Query};
+use quorate_model_redis::scripts::FreeSlots;
+use quorate_proto::{BatchId, Feature, LockToken, Op, Query};
 use quorate_raft::{Index, Term};
 
 use super::lock_queue::LockQueue;
@@ -13,7 +14,7 @@ use crate::pending::waiting::Waiting;
 use crate::records::descriptor::Descriptor;
 
 /// A batch that has seen this many ticks has lasted a full tick interval, which takes a fault or a long script.
-const SLOW_TICKS: u64 = 2;
+pub(super) const SLOW_TICKS: u64 = 2;
 
 /// The slot locks of a shard. They describe the end of the leader's log, not the applied state, and are valid for one
 /// term.
@@ -131,10 +132,30 @@ impl SlotLocks {
             .is_some_and(|batch| batch.marked.stop_write(op))
     }
 
+    /// Whether a read must wait in the lock queue: for a lock on one of its slots, or behind a write to one that waits
+    /// for the lock on another (R8). The latter is optional, and ends when the batch turns out slow.
     pub(super) fn blocks_read(&self, query: &Query) -> bool {
-        self.batch
-            .as_ref()
-            .is_some_and(|batch| batch.marked.stop_read(query))
+        self.batch.as_ref().is_some_and(|batch| {
+            batch.marked.stop_read(query) || batch.ticks < SLOW_TICKS && self.queue.writes_slot_of(query)
+        })
+    }
+
+    /// The slots that scripts which begin now may use without having declared them (C15). A batch that marks one of
+    /// them later is granted it only after these scripts (C2).
+    pub(in crate::model::redis) fn free_slots(
+        &self,
+        shard: &ShardState<'_>,
+        cluster_version: u16,
+    ) -> FreeSlots {
+        let mut free = FreeSlots::default();
+        if cluster_version >= Feature::OneShardCommands.since() && self.known_in == shard.raft.term() {
+            free.span = shard.descriptor.span.slots();
+            let marked = self.batch.iter().map(|batch| &batch.marked);
+            for locked in marked.chain(self.finishing.iter().map(|(slots, _)| slots)) {
+                locked.take_from(&mut free);
+            }
+        }
+        free
     }
 
     pub(super) fn awaits_finish(&self, query: &Query, applied: Index) -> bool {

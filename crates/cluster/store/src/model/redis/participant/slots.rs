@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use quorate_model_redis::cross_shard::participant::{slot_of_row, slots_of_range};
+use quorate_model_redis::scripts::FreeSlots;
 use quorate_model_redis::{self as kv, DATABASES_SLOT};
 use quorate_proto::{BackupStep, LockSlots, Op, Prepare, Query, WatchedKey};
 
@@ -58,6 +59,26 @@ impl Slots {
         self.some.extend(more.some);
     }
 
+    /// Adds the slots that a write declares, if it has several.
+    pub(super) fn add_if_several(&mut self, op: &Op) {
+        if matches!(op, Op::Run(run) if kv::has_several_slots(run)) {
+            self.some.extend(kv::slots_of_op(op));
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        !self.is_whole && self.some.is_empty()
+    }
+
+    /// Takes these slots away from the free ones.
+    pub(super) fn take_from(&self, free: &mut FreeSlots) {
+        if self.is_whole {
+            *free = FreeSlots::default();
+        } else {
+            free.locked.extend(&self.some);
+        }
+    }
+
     pub(super) fn has(&self, slot: u16) -> bool {
         self.is_whole || self.some.contains(&slot)
     }
@@ -84,7 +105,7 @@ impl Slots {
             Op::Flush | Op::Load { .. } | Op::ForgetSessions { .. } | Op::Split(_) => true,
             Op::Sweep { due } => due.iter().any(|(_, key)| self.has(kv::slot_of(key))),
             Op::SweepElements { slot, .. } => self.has(*slot),
-            op => kv::slot_of_op(op).is_some_and(|slot| self.has(slot)),
+            op => kv::slots_of_op(op).any(|slot| self.has(slot)),
         }
     }
 
@@ -103,7 +124,7 @@ impl Slots {
             Query::Listing { page, .. } if page.database == 0 => false,
             // These return no data: a woken client sends its command again.
             Query::Wait(_) | Query::Leave { .. } => false,
-            query => kv::slot_of_query(query).is_some_and(|slot| self.has(slot)),
+            query => kv::slots_of_query(query).any(|slot| self.has(slot)),
         }
     }
 }
