@@ -20,7 +20,7 @@ use crate::{commands, ops};
 /// back (T2).
 ///
 /// The caller handles the operations that concern more than keys: [`Op::Flush`] switches the shard to an
-/// empty space (row prefix), [`Op::Load`] depends on the shard's slots, and [`Op::ExpireSessions`],
+/// empty space (row prefix), [`Op::Load`] depends on the shard's slots, and [`Op::Each`], [`Op::ExpireSessions`],
 /// [`Op::ForgetSessions`], [`Op::Control`] and [`Op::Split`] change the session table (which deduplicates retried
 /// writes), the controller or two shards. Here they do nothing and answer Ok.
 ///
@@ -116,6 +116,7 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
         | Op::Decide(_)
         | Op::DecideAndPublish { .. }
         | Op::Overdue(_)
+        | Op::Each(_)
         | Op::Ran(_)
         | Op::Split(_) => Ok(Answer::Ok),
     }

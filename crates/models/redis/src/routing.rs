@@ -49,13 +49,16 @@ pub fn has_several_slots(run: &Run) -> bool {
         && slots.next().is_some_and(|first| slots.any(|slot| slot != first))
 }
 
-/// All slots that a write declares, with repetitions. Only an [`Op::Run`] may have others than [`slot_of_op`].
+/// All slots that a write declares, with repetitions. Only [`Op::Run`] and [`Op::Each`] may have others than
+/// [`slot_of_op`].
 pub fn slots_of_op(op: &Op) -> impl Iterator<Item = u16> {
-    let (run, slot) = match op {
-        Op::Run(run) => (Some(&**run), None),
-        op => (None, slot_of_op(op)),
+    let (run, pairs, slot): (_, &[_], _) = match op {
+        Op::Run(run) => (Some(&**run), &[], None),
+        Op::Each(pairs) => (None, pairs, None),
+        op => (None, &[], slot_of_op(op)),
     };
-    slot.into_iter().chain(run.into_iter().flat_map(slots_of_run))
+    let each = pairs.iter().map(|(key, _)| slot_of(key));
+    (slot.into_iter().chain(each)).chain(run.into_iter().flat_map(slots_of_run))
 }
 
 /// Like [`slots_of_op`], for a read.

@@ -378,6 +378,7 @@ fn op(of: &Op) -> String {
             let sets: Vec<String> = sets.iter().map(|set| op(&set.to_op())).collect();
             sets.join("; ")
         }
+        Op::Each(pairs) => Vec::from_iter(pairs.iter().map(|pair| op(&Op::of_each(pair)))).join("; "),
         Op::CrossShard(_) => "transaction".into(),
         Op::Decide(decide) => match &decide.commits {
             Some((batch, _)) => format!("decide {batch}"),

@@ -240,6 +240,10 @@ fn op_len_hint(op: &Op) -> usize {
         Op::CompareAndSet { expected, value, .. } => expected.len() + value.len(),
         Op::SetAllIfAbsent { pairs } => pairs.iter().map(|(_, value)| value.len() + 4).sum(),
         Op::Sets { sets, .. } => sets.bytes().len(),
+        Op::Each(pairs) => pairs
+            .iter()
+            .map(|(_, value)| value.as_ref().map_or(0, Bytes::len) + 4)
+            .sum(),
         Op::Load { records, .. } => records.len(),
         Op::Ordered(write) => write.bytes(),
         Op::Ran(ran) => effects_len(ran),

@@ -219,6 +219,9 @@ wire! {
         Finish(Box<Finish>) = 65,
         /// A writing transaction, on its way to the coordinator. It is never logged.
         CrossShard(Box<CrossShard>) = 72,
+        /// [`Work::Each`](crate::Work::Each) on keys of one shard: an MSET or a DEL whose keys have consecutive positions in
+        /// the session. Answers Ok, or the number of deleted keys.
+        Each(Vec<(Bytes, Option<Bytes>)>) = 74,
         /// Commits a cross-shard batch, or drops old decisions. Answers Ok. Proposed by the coordinator only, in its
         /// own log.
         Decide(Box<Decide>) = 73,
@@ -335,6 +338,22 @@ impl Op {
         }
     }
 
+    /// The write of one key of an [`Op::Each`]: a SET, or a DEL if it has no value.
+    #[must_use]
+    pub fn of_each((key, value): &(Bytes, Option<Bytes>)) -> Op {
+        let key = key.clone();
+        match value.clone() {
+            None => Op::Delete { key },
+            Some(value) => Op::Set {
+                key,
+                value,
+                expiry: SetExpiry::Clear,
+                condition: SetCondition::Always,
+                get: false,
+            },
+        }
+    }
+
     /// The database and the commands of an [`Op::Run`] or an [`Op::RunIn`].
     #[must_use]
     #[inline]
@@ -375,6 +394,7 @@ impl Op {
             Op::ForgetSessions { .. } => Some(Feature::Backups),
             Op::Sets { .. } => Some(Feature::LargeKeys),
             Op::Ran(_) => Some(Feature::Queues),
+            Op::Each(_) => Some(Feature::OneShardCommands),
             Op::ConversionProgress { .. } | Op::Convert { .. } => Some(Feature::LargeKeys),
             Op::Prepare(_) | Op::Finish(_) | Op::CrossShard(_) | Op::Decide(_) => Some(Feature::CrossShard),
             Op::Overdue(_) | Op::DecideAndPublish { .. } => Some(Feature::MessageOrder),
@@ -434,12 +454,15 @@ impl Op {
             | Op::Decide(_)
             | Op::DecideAndPublish { .. }
             | Op::Overdue(_)
+            | Op::Each(_)
             | Op::Ran(_)
             | Op::Split(_) => (None, &[], &[]),
         };
         let pairs = pairs.iter().map(|(key, _)| key);
         let due = due.iter().map(|(_, key)| key);
-        key.into_iter().chain(pairs).chain(due).chain(keys)
+        let each: &[_] = if let Op::Each(each) = self { each } else { &[] };
+        let each = each.iter().map(|(key, _)| key);
+        key.into_iter().chain(pairs).chain(due).chain(keys).chain(each)
     }
 }
 

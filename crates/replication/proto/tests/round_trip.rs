@@ -345,6 +345,17 @@ fn conversions_need_version_11() {
 }
 
 #[test]
+fn a_write_with_an_answer_for_each_key_needs_version_14() {
+    let pairs = vec![("a".into(), Some("1".into())), ("b".into(), None)];
+    let mut command = Command::new(5, None, Op::Each(pairs));
+    command.behind_ms = Some(0);
+    let bytes = command.encode_to_bytes();
+    let end = [74, 2, 1, b'a', 1, 1, b'1', 1, b'b', 0];
+    assert_eq!((bytes[0], &bytes[11..]), (14, &end[..]));
+    assert_eq!(Command::decode(&bytes).unwrap(), command);
+}
+
+#[test]
 fn scripts_and_waits_need_version_7() {
     let mut g = Gen::new(9);
     for kind in 0..ROUNDS {

@@ -22,7 +22,7 @@ pub(crate) fn suits_follower(body: &ForwardBody) -> bool {
         | Query::StrLen { .. }
         | Query::GetRange { .. }
         | Query::Deadline { .. } => true,
-        // A batch may lock one of the slots after the read index was given, which only the leader would know (C14).
+        // A batch may lock one of the slots after the read index was given, which only the leader would know (C15).
         Query::Run(run) if kv::has_several_slots(run) => false,
         Query::Run(run) | Query::RunIn(RunIn { run, .. }) => {
             run.watched.is_empty() && kv::watches::asked(query).is_none()

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use quorate_model_redis as kv;
 use quorate_proto::ordered::OrderedRead;
-use quorate_proto::{Command, Expiry, Feature, ForwardBody, Manage, Op, Query, Run};
+use quorate_proto::{Command, Expiry, Feature, ForwardBody, Manage, Op, Query};
 use quorate_request::{Address, KeySpace};
 use siphasher::sip::SipHasher13;
 
@@ -70,11 +70,11 @@ pub(crate) fn address_of_query(query: &Query) -> Option<Address> {
     })
 }
 
-/// An address of a write that a split has given to another shard, if there is one. The write then does not run (C14).
+/// An address of a write that a split has given to another shard, if there is one. The write then does not run (C15).
 #[inline]
 pub(crate) fn moved_address_of_op(shard: &Descriptor, op: &Op) -> Option<Address> {
     match op {
-        Op::Run(run) => moved_slot(shard, run),
+        Op::Run(_) | Op::Each(_) => moved_slot(shard, kv::slots_of_op(op)),
         op => (address_of_op(op).filter(|address| !shard.has(address)))
             .or_else(|| shard.gave_away(|| unsplittables::of_op(op))),
     }
@@ -84,15 +84,15 @@ pub(crate) fn moved_address_of_op(shard: &Descriptor, op: &Op) -> Option<Address
 #[inline]
 pub(crate) fn moved_address(shard: &Descriptor, query: &Query) -> Option<Address> {
     match query {
-        Query::Run(run) => moved_slot(shard, run),
+        Query::Run(run) => moved_slot(shard, kv::slots_of_run(run)),
         query => (address_of_query(query).filter(|address| !shard.has(address)))
             .or_else(|| shard.gave_away(|| unsplittables::of_query(query))),
     }
 }
 
 #[inline]
-fn moved_slot(shard: &Descriptor, run: &Run) -> Option<Address> {
-    let moved = kv::slots_of_run(run).find(|slot| !shard.has_slot(*slot));
+fn moved_slot(shard: &Descriptor, mut slots: impl Iterator<Item = u16>) -> Option<Address> {
+    let moved = slots.find(|slot| !shard.has_slot(*slot));
     moved.map(Address::from_slot)
 }
 
@@ -171,6 +171,8 @@ pub(crate) fn question_about(op: &Op) -> Option<Op> {
         Op::RunIn(_) | Op::FlushDatabases => Some(Bytes::new()),
         Op::CrossShard(cross_shard) => return kv::cross_shard::question_about(cross_shard),
         Op::Ordered(_) => return address_of_op(op).map(Op::SettleAt),
+        // It has an answer for each key.
+        Op::Each(_) => return None,
         op => op.keys().next().cloned(),
     };
     key.map(|key| Op::Settle { key })
@@ -230,6 +232,7 @@ pub(crate) fn frees_space(op: &Op, wall_ms: u64) -> bool {
         Op::DecideAndPublish { .. } | Op::Overdue(_) => true,
         // The shards that the transaction writes make their own check.
         Op::CrossShard(_) => true,
+        Op::Each(pairs) => pairs.iter().all(|(_, value)| value.is_none()),
         Op::Run(run) => kv::commands::frees_space(&run.commands, wall_ms),
         Op::RunIn(run_in) => kv::commands::frees_space(&run_in.run.commands, wall_ms),
         Op::Expire { expiry, .. } | Op::GetExpire { expiry: Some(expiry), .. } => match *expiry {
@@ -266,6 +269,7 @@ pub(crate) fn weight_in_shared_entry(op: &Op) -> Option<usize> {
     const COMMAND: usize = 4;
     let weight = match (op, op.commands()) {
         (Op::Set { .. }, _) => 1,
+        (Op::Each(pairs), _) => pairs.len(),
         (Op::Ran(_) | Op::Ordered(_), _) => COMMAND,
         _ if !is_on_keys(op) => return None,
         (_, Some((_, run))) => COMMAND * run.commands.len(),
@@ -283,7 +287,7 @@ pub(crate) fn add_prefetches(command: Command, prefetches: &mut Vec<Command>) {
             prefetches.extend(sets.iter().map(|set| of_key(&sets.bytes().slice_ref(set.key))))
         }
         Op::Sweep { due } => prefetches.extend(due.iter().map(|(_, key)| of_key(key))),
-        op @ (Op::Run(_) | Op::SetAllIfAbsent { .. }) => {
+        op @ (Op::Run(_) | Op::Each(_) | Op::SetAllIfAbsent { .. }) => {
             prefetches.push(command.clone());
             prefetches.extend(op.keys().skip(1).map(of_key));
         }

@@ -270,6 +270,9 @@ impl Run<'_> {
 
     /// Executes a command at most once: a write that its session has already recorded gets the recorded outcome (S4).
     fn once(&mut self, command: &Command) -> Result<Outcome, EngineError> {
+        if let Op::Each(pairs) = &command.op {
+            return self.each(command, pairs);
+        }
         let Some(write) = command.session.filter(|_| !model::is_never_recorded(&command.op)) else {
             // Operations on the whole shard may read or change the session table.
             if self.session.is_some() && !model::is_on_keys(&command.op) {
@@ -307,7 +310,7 @@ impl Run<'_> {
     }
 
     /// Executes the operations on key prefixes, prepared batches and sessions, and passes all others to the model.
-    fn op(&mut self, command: &Command) -> Result<Answer, EngineError> {
+    pub(super) fn op(&mut self, command: &Command) -> Result<Answer, EngineError> {
         let txn = &mut self.state.txn;
         match &command.op {
             Op::Flush => self.flush(),

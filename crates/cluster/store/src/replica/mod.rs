@@ -16,7 +16,7 @@
 //! | `reads` | decides whether a read is served under the lease or needs a read index (rules R) |
 //! | `persist` | appends to the Raft log, and tracks what log compaction may remove |
 //! | `backlog` | committed entries that are not applied yet |
-//! | `execute`, `split` | compute the rows that entries and splits write, on any thread |
+//! | `execute`, `execute_each`, `split` | compute the rows that entries and splits write, on any thread |
 //! | `apply_job`, `fetched` | execute entries in background jobs (rules A) |
 //! | `apply` | updates the replica with the result, and decides the outcome of writes |
 //! | `sequencing` | calls the model's sequencer, and ends the requests that cannot go on waiting |
@@ -38,6 +38,7 @@ pub(crate) mod apply_job;
 pub(crate) mod backlog;
 pub(crate) mod consensus;
 pub(crate) mod execute;
+mod execute_each;
 pub(crate) mod fetched;
 mod idle;
 mod lag;

@@ -123,7 +123,14 @@ impl Store {
             session,
             fingerprint: model::fingerprint(&op),
         });
-        if let Some(identity) = &session
+        // It has an answer for each key, which only its entry looks up. A full disk must not refuse a retry, so then
+        // it is left to the coordinator.
+        let is_each = matches!(op, Op::Each(_));
+        if is_each && replica.is_out_of_space(host, &op, times.wall_ms) {
+            host.answer(write.waiter.retrying(write.request), Outcome::LeavesSlot);
+            return Ok(());
+        }
+        if let Some(identity) = session.as_ref().filter(|_| !is_each)
             && let Some(outcome) = replica.known_outcome(&*host.engine, times, identity, &op)?
         {
             // A replica that was elected in this turn (event-loop iteration) has not yet re-sent the messages that the

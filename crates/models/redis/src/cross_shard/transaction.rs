@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_proto::{
     Answer, CrossShard, Op, Outcome, PreparedAnswer, Publication, Reply, ReplyWriter, Run, RunIn, Session,
-    SessionRefusal, SessionWrite, SetCondition, SetExpiry, WatchedKey, Work,
+    SessionRefusal, SessionWrite, WatchedKey, Work,
 };
 use quorate_request::{SLOTS, Unsplittable};
 use quorate_storage::engine::EngineError;
@@ -318,7 +318,7 @@ impl Transaction {
         for (nth, (pair, known)) in pairs.iter().zip(known).enumerate() {
             let answer = match known {
                 Some(answer) => answer,
-                None => apply_to(&mut keys, &op_of(pair))
+                None => apply_to(&mut keys, &Op::of_each(pair))
                     .inspect(|answer| answers.extend(self.record(nth, answer)))?,
             };
             if let Answer::Int(count) = answer {
@@ -392,20 +392,6 @@ fn watch_verdicts(
     watches(database, run).map(verdict).collect()
 }
 
-fn op_of((key, value): &(Bytes, Option<Bytes>)) -> Op {
-    let key = key.clone();
-    match value.clone() {
-        None => Op::Delete { key },
-        Some(value) => Op::Set {
-            key,
-            value,
-            expiry: SetExpiry::Clear,
-            condition: SetCondition::Always,
-            get: false,
-        },
-    }
-}
-
 /// The slot and fingerprint of each write. They are the same as without the coordinator, so a retry may take
 /// either route.
 fn identities(work: &Work) -> Vec<(u16, u64)> {
@@ -420,7 +406,7 @@ fn identities(work: &Work) -> Vec<(u16, u64)> {
         Work::Each(pairs) => Vec::from_iter(
             pairs
                 .iter()
-                .map(|pair| (slot_of(&pair.0), fingerprint(&op_of(pair)))),
+                .map(|pair| (slot_of(&pair.0), fingerprint(&Op::of_each(pair)))),
         ),
         Work::Settle { slot, fingerprint } => vec![(*slot, *fingerprint)],
         Work::Moment { .. } => Vec::new(),

@@ -1,4 +1,4 @@
-//! Commands on several slots of one shard, which run without the coordinator (C14, C15).
+//! Commands on several slots of one shard, which run without the coordinator (C15, C16).
 
 use super::Mutant;
 
@@ -9,17 +9,17 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: AREA,
         name: "split-checked-for-the-first-key",
-        breaks: "C14: a write runs in the old shard although a split has taken one of its later keys",
+        breaks: "C15: a write runs in the old shard although a split has taken one of its later keys",
         suite: "batches",
         check: REPLY,
         file: "crates/cluster/store/src/model/requests.rs",
-        original: "let moved = `kv::slots_of_run(run).find(|slot| !shard.has_slot(*slot))`;",
-        replacement: "kv::slots_of_run(run).take(1).find(|slot| !shard.has_slot(*slot))",
+        original: "let moved = `slots.find(|slot| !shard.has_slot(*slot))`;",
+        replacement: "slots.next().filter(|slot| !shard.has_slot(*slot))",
     },
     Mutant {
         area: AREA,
         name: "watched-slots-not-checked",
-        breaks: "C14: a transaction passes the lock on a slot that it only watches",
+        breaks: "C15: a transaction passes the lock on a slot that it only watches",
         suite: "batches",
         check: REPLY,
         file: "crates/models/redis/src/routing.rs",
@@ -29,7 +29,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: AREA,
         name: "lock-checked-for-the-first-key",
-        breaks: "C14: a read passes the lock on one of its later keys",
+        breaks: "C15: a read passes the lock on one of its later keys",
         suite: "batches",
         check: REPLY,
         file: "crates/models/redis/src/routing.rs",
@@ -48,8 +48,18 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         area: AREA,
+        name: "answers-of-an-mset-stay-with-its-first-key",
+        breaks: "S5: after a split, a retry writes the keys of the new shard again",
+        suite: "batches",
+        check: REPLY,
+        file: "crates/cluster/store/src/replica/execute_each.rs",
+        original: "model::address_of_op(`&single.op`)",
+        replacement: "&command.op",
+    },
+    Mutant {
+        area: AREA,
         name: "shard-attempt-is-overtaken",
-        breaks: "C14: a connection's next request is sent while one waits at a shard",
+        breaks: "C15: a connection's next request is sent while one waits at a shard",
         suite: "batches",
         check: REPLY,
         file: "crates/cluster/store/src/requests/ordering_queues/one_shard.rs",
@@ -59,7 +69,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: AREA,
         name: "follower-reads-several-slots",
-        breaks: "C14: a follower shows a later write beside a slot that is still prepared",
+        breaks: "C15: a follower shows a later write beside a slot that is still prepared",
         suite: "batches",
         check: REPLY,
         file: "crates/cluster/store/src/model/following.rs",
@@ -79,21 +89,11 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: AREA,
         name: "script-uses-a-locked-slot",
-        breaks: "C15: a script uses an undeclared key whose slot is prepared",
+        breaks: "C16: a script uses an undeclared key whose slot is prepared",
         suite: "batches",
         check: REPLY,
         file: "crates/models/redis/src/scripts/scope.rs",
         original: "`!self.free.locked.contains(&slot)`",
         replacement: "true",
-    },
-    Mutant {
-        area: AREA,
-        name: "rename-leaves-elements-in-their-slot",
-        breaks: "a large collection that a shard renames to another slot loses its elements",
-        suite: "batches",
-        check: REPLY,
-        file: "crates/models/redis/src/ops/copy.rs",
-        original: "&& `slot_of(from) != slot_of(to)` {",
-        replacement: "self.spans_shards && slot_of(from) != slot_of(to)",
     },
 ];

@@ -95,6 +95,7 @@ pub(crate) fn meaning(body: &ForwardBody) -> Meaning {
         },
         Op::Expire { key, .. } | Op::IncrementFloat { key, .. } => return Meaning::Beyond(vec![key.clone()]),
         Op::Run(run) => return Meaning::Beyond(run.keys.clone()),
+        Op::Each(_) => return Meaning::Beyond(op.keys().cloned().collect()),
         Op::Flush
         | Op::Sweep { .. }
         | Op::SweepElements { .. }

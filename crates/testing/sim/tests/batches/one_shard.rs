@@ -1,4 +1,4 @@
-//! Scripted tests of commands on several slots of one shard, which run there without the coordinator (C14, C15).
+//! Scripted tests of commands on several slots of one shard, which run there without the coordinator (C15, C16).
 //!
 //! The keys `f`, `b` and `j` have ascending slots, all in the shard that [`B`] leads.
 
@@ -15,6 +15,7 @@ scenes! {
     a_large_collection_is_renamed_to_another_slot
     a_split_that_comes_first_leaves_all_keys_to_the_coordinator
     a_retry_finds_its_answer_on_the_other_route
+    each_key_of_an_mset_keeps_its_answer
     a_lost_answer_is_found_after_a_split
     every_key_waits_for_its_lock
     a_read_follows_a_write_that_waits_for_another_slot
@@ -53,7 +54,6 @@ fn a_write_takes_two_trips_and_a_read_one(seed: u64) -> Played {
         for (command, reply, commits) in [
             ("mset f 1 b 2 j 3", "OK", 1),
             (BOTH, "[2 3]", 1),
-            // In a transaction a script is not stored, which would take further trips.
             (&format!("multi; {UNDECLARED}; exec"), "[[3 4]]", 1),
             (
                 "multi; eval return~redis.call('renamenx','f','b') 2 f b; exec",
@@ -65,7 +65,15 @@ fn a_write_takes_two_trips_and_a_read_one(seed: u64) -> Played {
             ("multi; get f; get b; exec", "[3 4]", 0),
             ("del f b j", "3", 1),
         ] {
-            let ((), trips) = stage.count_trips(|stage| stage.check(node, command, reply))?;
+            // Only EXEC is counted. The text of a script is stored when the script is queued.
+            let (queued, last) = command.rsplit_once("; ").unwrap_or(("ping", command));
+            let sent = stage.send(node, queued);
+            stage.reply(sent)?;
+            let (seen, trips) = stage.count_trips(|stage| {
+                let sent = stage.send_more(sent, last);
+                stage.reply(sent)
+            })?;
+            expect(&seen, reply)?;
             let expected = forwards + commits;
             expect(&format!("{command}: {trips}"), &format!("{command}: {expected}"))?;
         }
@@ -143,6 +151,37 @@ fn a_retry_finds_its_answer_on_the_other_route(seed: u64) -> Played {
     stage.end()
 }
 
+/// S5: after the split, the retries need the answers of both shards.
+fn each_key_of_an_mset_keeps_its_answer(seed: u64) -> Played {
+    let mut stage = Stage::steady(Setup::new(3), seed)?;
+    let id = stage.ask(A, "once open")?;
+    let writes = [
+        (format!("once {id} 1 mset f 1 b 1 j 1"), "OK"),
+        (format!("once {id} 2 del j f n"), "2"),
+    ];
+    for (write, reply) in &writes {
+        let ((), trips) = stage.count_trips(|stage| stage.check(A, write, reply))?;
+        expect(&trips.to_string(), "2")?;
+    }
+    stage.check(A, "mset f 2 b 2 j 2", "OK")?;
+    for is_split in [false, true] {
+        if is_split {
+            stage.begin_split();
+            stage.await_split()?;
+        }
+        for (write, reply) in &writes {
+            stage.check(COORDINATOR, write, reply)?;
+        }
+        stage.check(
+            A,
+            &format!("once {id} 1 mset f 1 b 1 j 3 n 3"),
+            "NOTAPPLIED… | ERR…",
+        )?;
+        stage.check(A, "mget f b j n", "[2 2 2 nil]")?;
+    }
+    stage.end()
+}
+
 /// The node repeats the write under a session of its own, whose answer the split has given to the new shard.
 fn a_lost_answer_is_found_after_a_split(seed: u64) -> Played {
     let mut stage = Stage::steady(Setup::new(3), seed)?;
@@ -165,11 +204,13 @@ fn a_lost_answer_is_found_after_a_split(seed: u64) -> Played {
 /// Each request is routed by `f`, while `b` is prepared.
 fn every_key_waits_for_its_lock(seed: u64) -> Played {
     let mut stage = Stage::new(seed)?;
+    let id = stage.ask(A, "once open")?;
     for (commands, reply, after) in [
         (BOTH, "[1 2]", "[1 2]"),
         (UNDECLARED, "[1 2]", "[1 2]"),
         (&UNDECLARED.replace("1 f", "2 f b"), "[1 2]", "[1 2]"),
         ("multi; get f; get b; exec", "[nil 1]", "[nil 1]"),
+        (&format!("once {id} 1 del f b"), "1", "[nil nil]"),
         ("multi; incr f; exec", "nil", "[nil 1]"),
     ] {
         stage.ask(A, "del a b f")?;
@@ -265,6 +306,7 @@ fn every_key_is_watched_awaited_and_published(seed: u64) -> Played {
         other => format!("{other:?}"),
     };
     let keys = String::from_iter(stage.world.subscriptions(COORDINATOR).flatten().map(key_of));
-    expect(&keys, "fb")?;
+    // The last event is that of the pop.
+    expect(&keys, "fbb")?;
     stage.end()
 }

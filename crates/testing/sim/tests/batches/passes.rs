@@ -67,7 +67,11 @@ fn the_undeclared_keys_of_a_known_script_take_no_trip(seed: u64) -> Played {
     stage.check(COORDINATOR, ADD_JOB, "11")?;
     let mut trips = Vec::new();
     for reply in ["21", "31", "41", "51"] {
-        trips.push(stage.count_trips(|stage| stage.check(COORDINATOR, ADD_JOB, reply))?.1);
+        trips.push(
+            stage
+                .count_trips(|stage| stage.check(COORDINATOR, ADD_JOB, reply))?
+                .1,
+        );
     }
     expect(&format!("{trips:?}"), "[4, 4, 4, 4]")?;
     stage.end()

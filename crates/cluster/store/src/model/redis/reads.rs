@@ -77,7 +77,7 @@ impl Redis {
                 if self.sequencer.locks.is_ahead_of(&read.query, shard.applied.index)
                     && kv::has_several_slots(run) =>
             {
-                // C14: it would combine locked slots from before their batch with later writes to its other slots.
+                // C15: it would combine locked slots from before their batch with later writes to its other slots.
                 return Ok(Served::AfterQueue(None));
             }
             Query::Run(_) | Query::RunIn(_) => {

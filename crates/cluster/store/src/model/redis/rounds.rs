@@ -34,7 +34,7 @@ const KILLED_FROM_US: u64 = 100_000;
 
 /// Whether a write concerns nothing but keys, so that a round can apply it in advance. Any other ends the round.
 fn fits_round(op: &Op) -> bool {
-    op.commands().is_some() || op.keys().next().is_some() && !matches!(op, Op::Sweep { .. })
+    op.commands().is_some() || op.keys().next().is_some() && !matches!(op, Op::Sweep { .. } | Op::Each(_))
 }
 
 /// Whether a write's keys are still in this shard, and have not been split off.

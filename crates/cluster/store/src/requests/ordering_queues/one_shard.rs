@@ -1,4 +1,4 @@
-//! Sends a request for the coordinator to a shard instead, if that shard has all its keys (C14). It then takes one log
+//! Sends a request for the coordinator to a shard instead, if that shard has all its keys (C15). It then takes one log
 //! entry, or none if it only reads.
 //!
 //! Connections know slots, but not shards, so they address every command on several slots to the coordinator. Here its
@@ -10,7 +10,7 @@
 //! since one may wait for a lock, or be sent back, while the next one runs. So the shard is tried only for a request
 //! that is alone in its queue, and the next one waits until it has ended.
 //!
-//! Codes such as C14 name rules in `docs/internals/rules.md`.
+//! Codes such as C15 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{COORDINATOR_SLOT, Feature};
 

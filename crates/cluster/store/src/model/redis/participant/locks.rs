@@ -140,7 +140,7 @@ impl SlotLocks {
         })
     }
 
-    /// The slots that scripts which begin now may use without having declared them (C15). A batch that marks one of
+    /// The slots that scripts which begin now may use without having declared them (C16). A batch that marks one of
     /// them later is granted it only after these scripts (C2).
     pub(in crate::model::redis) fn free_slots(
         &self,

@@ -61,7 +61,8 @@ impl Slots {
 
     /// Adds the slots that a write declares, if it has several.
     pub(super) fn add_if_several(&mut self, op: &Op) {
-        if matches!(op, Op::Run(run) if kv::has_several_slots(run)) {
+        let first = kv::slot_of_op(op);
+        if kv::slots_of_op(op).any(|slot| Some(slot) != first) {
             self.some.extend(kv::slots_of_op(op));
         }
     }
