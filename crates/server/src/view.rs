@@ -114,6 +114,7 @@ impl ViewKeeper {
                     PipelineOrder::Work => quorate_resp::PipelineOrder::Work,
                     PipelineOrder::Full => quorate_resp::PipelineOrder::Full,
                 },
+                gathers_pipelines: true,
                 output_bytes_max: OUTPUT_BYTES_MAX,
                 pipeline_bytes_max: config.pipeline_bytes_max,
                 request_timeout_ms: config.request_timeout_ms,

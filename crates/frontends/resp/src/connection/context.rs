@@ -188,6 +188,9 @@ pub struct ClientLimits {
     pub pipeline_depth_max: usize,
     /// How strictly a connection's requests keep their order across slots.
     pub pipeline_order: PipelineOrder,
+    /// Whether requests that would wait for each other are gathered. The simulator turns this off for the clients whose
+    /// checkers look for each write in a shard's log.
+    pub gathers_pipelines: bool,
     /// No further command of a connection runs while more bytes of its replies wait to be sent.
     pub output_bytes_max: usize,
     /// Bytes that a connection may hold if its client sends without reading replies.
@@ -204,6 +207,7 @@ impl Default for ClientLimits {
             wire: Limits::default(),
             pipeline_depth_max: 1024,
             pipeline_order: PipelineOrder::default(),
+            gathers_pipelines: true,
             output_bytes_max: 1 << 20,
             pipeline_bytes_max: 512 << 20,
             request_timeout_ms: 5_000,

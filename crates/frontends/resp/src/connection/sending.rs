@@ -50,7 +50,7 @@ impl ClientSession {
         Rules {
             order: self.pipeline_order(ctx),
             allows_cross_shard: self.allows_cross_shard(ctx),
-            may_gather: ctx.node.knows(Feature::GatheredPipelines),
+            may_gather: ctx.node.config.gathers_pipelines && ctx.node.knows(Feature::GatheredPipelines),
             is_tracking: self.tracking.is_some(),
         }
     }

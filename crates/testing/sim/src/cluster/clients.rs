@@ -65,6 +65,7 @@ impl Cluster {
         let lines = self.requests.begin((route, connection), &request, commands);
         let limits = ClientLimits {
             request_timeout_ms: request.timeout_ms,
+            gathers_pipelines: false,
             ..ClientLimits::default()
         };
         self.connections

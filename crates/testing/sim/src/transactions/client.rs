@@ -106,23 +106,74 @@ impl Client {
 
     /// Sends commands as a pipeline. Returns whether all completed.
     pub(super) async fn pipeline(&mut self, set: KeySet, commands: &[Command]) -> Result<bool, Violation> {
+        let lines = commands.iter().map(|command| command.lines(set));
+        let outcomes = self.send_pipeline(set, commands, lines.collect()).await?;
+        Ok(outcomes
+            .iter()
+            .all(|outcome| matches!(outcome, Outcome::Done(..))))
+    }
+
+    /// Sends a pipeline whose writes are under ONCE, and then those that have run again.
+    pub(super) async fn pipeline_once(&mut self, set: KeySet, commands: &[Command]) -> Result<(), Violation> {
+        let Some(id) = self.ask(words("once open")).await.map(|id| text(&id)) else {
+            return Ok(());
+        };
+        let is_once = |command: &Command| command.writes() && !command.keys().is_empty();
+        let mut all = Vec::from_iter(commands.iter().map(|command| command.lines(set)));
+        for ((command, lines), seq) in commands.iter().zip(&mut all).zip(1..) {
+            if let Some(last) = lines.last_mut().filter(|_| is_once(command)) {
+                last.splice(..0, words(&format!("once {id} {seq}")));
+            }
+        }
+        let outcomes = self.send_pipeline(set, commands, all.clone()).await?;
+        let (mut lines, mut firsts) = (Vec::new(), Vec::new());
+        for ((command, own), outcome) in commands.iter().zip(all).zip(outcomes) {
+            if let Outcome::Done(_, first @ Some(_)) = outcome
+                && is_once(command)
+                && !matches!(command, Command::Pop(_))
+            {
+                lines.extend(own);
+                firsts.push((command, lines.len() - 1, first));
+            }
+        }
+        if firsts.is_empty() {
+            return Ok(());
+        }
+        let replies = self.ask_within(lines, None).await;
+        for (command, line, first) in firsts {
+            if let Outcome::Done(_, again) = self.outcome(replies.get(line))?
+                && again != first
+            {
+                let detail = format!("{command:?} on {set:?} has got {first:?}, and then {again:?}");
+                return Violation::err("a repeat gets the first reply", detail);
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the lines of each command, and records the commands with their outcomes.
+    async fn send_pipeline(
+        &mut self,
+        set: KeySet,
+        commands: &[Command],
+        all: Vec<Vec<Words>>,
+    ) -> Result<Vec<Outcome>, Violation> {
         let (mut lines, mut sent) = (Vec::new(), Vec::<(usize, &Command, usize)>::new());
         let order = self.harness.plan.limits.pipeline_order;
-        for command in commands {
+        for (command, own) in commands.iter().zip(all) {
             let number = self.harness.begin(set, command);
             let earlier = sent
                 .iter()
                 .filter(|(_, earlier, _)| keeps_order(order, earlier, command));
             self.harness.shared().records[number].follows = earlier.map(|(number, ..)| *number).collect();
-            lines.extend(command.lines(set));
+            lines.extend(own);
             sent.push((number, command, lines.len() - 1));
         }
         let (replies, mut failed) = (self.ask_within(lines, None).await, Vec::new());
-        let mut are_done = true;
+        let mut outcomes = Vec::new();
         for (number, command, line) in sent {
             let outcome = self.outcome(replies.get(line))?;
             if !matches!(outcome, Outcome::Done(..)) {
-                are_done = false;
                 // A blocking pop that fails while waiting has attempted no write, and fails like a read.
                 if !replies
                     .get(line)
@@ -138,9 +189,10 @@ impl Client {
                 let detail = format!("{command:?} on {set:?} has run behind {lost:?}");
                 return Violation::err("no work is announced after a write that has failed", detail);
             }
+            outcomes.push(outcome.clone());
             self.end(number, command, outcome)?;
         }
-        Ok(are_done)
+        Ok(outcomes)
     }
 
     /// Watches keys, and soon runs a transaction.

@@ -95,6 +95,13 @@ impl Draw {
         Command::Script(self.key(0..4), self.body())
     }
 
+    /// Reads and writes of one string in turn, enough of them to be gathered.
+    pub(super) fn alternation(&mut self) -> Vec<Command> {
+        let key = self.key(0..EXPIRING + 1);
+        let pair = |_| [Command::Read(key), Command::Add(key, self.token())];
+        (0..3).flat_map(pair).collect()
+    }
+
     pub(super) fn any(&mut self) -> Command {
         match self.rng.below(24) {
             0..3 => self.read(),

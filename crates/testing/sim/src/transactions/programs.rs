@@ -23,7 +23,7 @@ pub(super) async fn writer(harness: Harness) -> Result<(), Violation> {
             client.once(old, &Command::Multi(commands)).await?;
         }
         let set = harness.set();
-        match harness.below(12) {
+        match harness.below(14) {
             0..4 => client.once(set, &harness.draw(Draw::any)).await?,
             4 | 5 => {
                 let keys = harness.draw(|draw| draw.keys(0..KEYS));
@@ -52,6 +52,16 @@ pub(super) async fn writer(harness: Harness) -> Result<(), Violation> {
                 let commands = [Draw::script, Draw::read, Draw::single].map(|command| harness.draw(command));
                 client.pipeline(set, &commands).await?;
             }
+            9 => {
+                let commands = [Draw::script, Draw::any, Draw::single, Draw::script];
+                let commands = commands.map(|command| harness.draw(command));
+                if harness.one_in(2) {
+                    client.pipeline(set, &commands).await?;
+                } else {
+                    client.pipeline_once(set, &commands).await?;
+                }
+            }
+            10 => _ = client.pipeline(set, &harness.draw(Draw::alternation)).await?,
             _ => _ = client.pipeline(set, &[harness.draw(Draw::any)]).await?,
         }
     }
