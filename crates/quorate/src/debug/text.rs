@@ -467,6 +467,38 @@ mod tests {
     }
 
     #[test]
+    fn a_shared_entry_shows_each_write_with_its_session() {
+        let session = quorate_proto::Session {
+            client: 7,
+            seq: 3,
+            lowest: 2,
+            position: 0,
+        };
+        let mut writer = quorate_proto::EntryWriter::default();
+        writer.add(None, &Op::Delete { key: "a".into() });
+        writer.add(
+            Some(&SessionWrite {
+                session,
+                fingerprint: 5,
+            }),
+            &Op::Persist { key: "b".into() },
+        );
+        let entry = LoggedEntry::new(&quorate_raft::Entry {
+            index: quorate_raft::Index(4),
+            term: quorate_raft::Term(2),
+            payload: quorate_raft::Payload::Normal(writer.finish(9, 0)),
+        });
+        assert_eq!(
+            entry_line(&entry, 4),
+            format!(
+                r#"4 term 2 at 9 ms: DEL "a"; PERSIST "b" (session {:032x} seq 3.0)"#,
+                7
+            )
+        );
+        assert!(entry.concerns(b"b") && !entry.concerns(b"c"));
+    }
+
+    #[test]
     fn writes_read_like_commands() {
         let key = || "k".into();
         let table = [

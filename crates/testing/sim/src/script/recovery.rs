@@ -104,4 +104,19 @@ impl World {
         }
         found
     }
+
+    /// How many writes a replica's log has, whether they share entries or not.
+    #[must_use]
+    pub fn logged_writes(&self, node: usize, shard: u64) -> u64 {
+        let Some(process) = &self.cluster.nodes[node].process else {
+            return 0;
+        };
+        let mut writes = 0;
+        for entry in process.store_of(ShardId(shard)).log_entries(ShardId(shard)) {
+            if let Payload::Normal(data) = &entry.payload {
+                writes += Commands::decode(data).count() as u64;
+            }
+        }
+        writes
+    }
 }

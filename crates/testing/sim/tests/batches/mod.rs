@@ -36,6 +36,7 @@ mod panics;
 mod passes;
 mod progress;
 mod quiet;
+mod shared_entries;
 mod stage;
 mod trips;
 
@@ -49,6 +50,7 @@ pub(crate) fn all() -> Vec<fn(u64) -> Played> {
         messages::SCENES,
         links::SCENES,
         panics::SCENES,
+        shared_entries::SCENES,
         clocks::SCENES,
         passes::SCENES,
         one_shard::SCENES,

@@ -126,7 +126,7 @@ fn script(rng: &mut Rng) -> String {
 /// Returns how many scripts replied without an error.
 fn run(seed: u64) -> Result<u64, Violation> {
     // A node that is away comes back by a snapshot, and then keeps the shard in other spaces than the rest.
-    let mut scene = Scene::of(Setup::new(3).log_entries(BATCH), seed)?;
+    let mut scene = Scene::of(Setup::new(3).log_entries(2), seed)?;
     let (mut rng, mut succeeded) = (Rng::new(seed), 0);
     for batch in 0..SCRIPTS / BATCH {
         let away = (batch / 5 % 3) as usize;

@@ -60,12 +60,7 @@ fn hinder_answers(scene: &mut Scene, to: usize, verdict: Verdict) -> FilterId {
 fn a_push_wakes_no_more_than_it_can_serve(seed: u64) -> Result<(), Violation> {
     let mut scene = Scene::new(seed)?;
     let line = line::<6>(&mut scene)?;
-    let last = |scene: &Scene| {
-        scene
-            .world
-            .replica(scene.nodes[0], 1)
-            .map_or(0, |replica| replica.last.0)
-    };
+    let last = |scene: &Scene| scene.world.logged_writes(others[0], 1);
     let before = last(&scene);
     serve(&mut scene, &line)?;
     assert_eq!(last(&scene) - before, 12, "an element takes one push and one pop");
@@ -273,7 +268,7 @@ fn a_pop_that_is_held_too_long_gives_no_error(seed: u64) -> Result<(), Violation
     Ok(())
 }
 
-/// Every client gets an element of its own. Returns the entries that this took.
+/// Every client gets an element of its own. Returns the writes that this took.
 fn many_waiters_outlive_their_leader(count: u64) -> Result<u64, Violation> {
     let mut scene = Scene::new(1)?;
     let [leader, others @ ..] = scene.nodes;
