@@ -29,7 +29,7 @@ const TAG_SWEEP_ELEMENTS: u8 = 20;
 const TAG_RUN_IN: u8 = 21;
 const TAG_FLUSH_DATABASES: u8 = 22;
 const TAG_SWEEP_DATABASES: u8 = 23;
-const TAG_SETS: u8 = 120;
+pub(crate) const TAG_SETS: u8 = 120;
 
 wire! {
     /// A write to one shard.
@@ -49,8 +49,8 @@ wire! {
             /// Answer the old value instead of Ok.
             get: bool,
         } = 1 by set,
-        /// A batch of unconditional SETs, of any slots of the shard, that share one entry. Answers Ok. Only leaders of
-        /// earlier releases propose it.
+        /// A batch of unconditional SETs, of any slots of the shard. Answers Ok. Proposed by the shard's leader only, for
+        /// its own clients.
         Sets {
             /// The highest of their slots. A split gives away the upper slots, so this shows whether all are still in
             /// the shard.
@@ -409,6 +409,7 @@ impl Op {
 
     /// The Redis keys that the operation names, in order. Operations on a whole shard name none, and neither does
     /// [`Op::Sets`].
+    #[inline]
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let keys: &[Bytes] = match self {
             Op::Run(run) => &run.keys,

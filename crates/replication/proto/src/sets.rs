@@ -1,5 +1,5 @@
-//! SET batches: short, unconditional SETs in one operation. Leaders of earlier releases propose them, and logs may still
-//! hold them. [Shared entries](crate::Commands) do the same for all writes.
+//! SET batches: consecutive short, unconditional SETs, packed into one operation. They are read in place, because creating
+//! a `Bytes` for each key and value would cost more than storing them.
 
 use bytes::Bytes;
 
@@ -23,6 +23,28 @@ pub struct PlainSet<'a> {
 }
 
 impl<'a> PlainSet<'a> {
+    /// Converts a write that can join a batch. `None` for any other.
+    #[inline]
+    #[must_use]
+    pub fn of(op: &'a Op) -> Option<Self> {
+        let Op::Set {
+            key,
+            value,
+            expiry,
+            condition: SetCondition::Always,
+            get: false,
+        } = op
+        else {
+            return None;
+        };
+        let expiry = match expiry {
+            SetExpiry::Clear => None,
+            SetExpiry::Set(expiry) => Some(*expiry),
+            SetExpiry::Keep => return None,
+        };
+        (key.len() + value.len() <= SET_BYTES_MAX).then_some(Self { key, value, expiry })
+    }
+
     /// Converts this into a standalone write.
     #[must_use]
     pub fn to_op(self) -> Op {
@@ -33,6 +55,28 @@ impl<'a> PlainSet<'a> {
             condition: SetCondition::Always,
             get: false,
         }
+    }
+
+    /// Appends the SET, which must come from [`PlainSet::of`] and have an absolute deadline if any.
+    #[inline]
+    pub(crate) fn put(self, out: &mut Vec<u8>) {
+        assert!(
+            self.key.len() + self.value.len() <= SET_BYTES_MAX,
+            "its lengths fit"
+        );
+        let flag = if self.expiry.is_some() { HAS_DEADLINE } else { 0 };
+        let ([a, b], [c, d]) = (
+            (self.key.len() as u16).to_le_bytes(),
+            (self.value.len() as u16 | flag).to_le_bytes(),
+        );
+        out.extend_from_slice(&[a, b, c, d]);
+        match self.expiry {
+            None => {}
+            Some(Expiry::At(at_ms)) => out.extend_from_slice(&at_ms.to_le_bytes()),
+            Some(Expiry::In(_)) => unreachable!("the leader has made the deadline absolute"),
+        }
+        out.extend_from_slice(self.key);
+        out.extend_from_slice(self.value);
     }
 
     /// Decodes the first SET and advances `bytes`. `None` if it is truncated.

@@ -5,12 +5,13 @@
 
 use bytes::Bytes;
 
-use crate::codec::{DecodeError, Reader, Wire, varint_len};
+use crate::codec::{DecodeError, Reader, Wire, put_bytes, put_varint, varint_len};
 use crate::command::{
-    COMMAND_VERSION, FLAG_SESSION, FLAG_SHARED, HEADER_BYTES, WITH_SHARED_ENTRIES, WITH_WALL_CLOCK, flags_of,
-    put_header, version_of,
+    COMMAND_VERSION, FLAG_SESSION, FLAG_SHARED, HEADER_BYTES, WITH_LARGE_KEYS, WITH_SHARED_ENTRIES,
+    WITH_WALL_CLOCK, flags_of, put_header, version_of,
 };
-use crate::{Command, Op, SessionWrite};
+use crate::op::TAG_SETS;
+use crate::{Command, Op, PlainSet, SessionWrite};
 
 /// The commands of a log entry, shared or not, in the order in which they take effect. Each is decoded when it is
 /// reached, and an error ends the iteration.
@@ -105,12 +106,16 @@ pub struct EntryWriter {
     count: usize,
     /// The highest entry version that one of the operations requires.
     version: Option<u8>,
+    /// The SET batch that follows `writes`, unless it is empty, and its highest slot.
+    sets: Vec<u8>,
+    last_slot: u16,
 }
 
 impl EntryWriter {
     /// Adds a write, whose deadlines must be absolute.
     #[inline]
     pub fn add(&mut self, session: Option<&SessionWrite>, op: &Op) {
+        self.end_sets();
         self.writes.push(flags_of(session));
         if let Some(session) = session {
             session.put(&mut self.writes);
@@ -120,18 +125,44 @@ impl EntryWriter {
         self.version = self.version.max(version_of(op));
     }
 
+    /// Adds a SET of a key in `slot`, whose deadline must be absolute. Consecutive ones become one [`Op::Sets`].
+    #[inline]
+    pub fn add_set(&mut self, slot: u16, set: PlainSet<'_>) {
+        self.last_slot = self.last_slot.max(slot);
+        set.put(&mut self.sets);
+    }
+
+    /// Whether the next [`EntryWriter::add_set`] would join an [`Op::Sets`].
+    #[must_use]
+    #[inline]
+    pub fn ends_with_sets(&self) -> bool {
+        !self.sets.is_empty()
+    }
+
+    #[inline]
+    fn end_sets(&mut self) {
+        if self.ends_with_sets() {
+            self.writes.extend_from_slice(&[flags_of(None), TAG_SETS]);
+            put_varint(&mut self.writes, std::mem::take(&mut self.last_slot).into());
+            put_bytes(&mut self.writes, &self.sets);
+            self.sets.clear();
+            self.count += 1;
+            self.version = self.version.max(Some(WITH_LARGE_KEYS));
+        }
+    }
+
     /// Whether no write was added since the last entry.
     #[must_use]
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.count == 0
+        self.count == 0 && self.sets.is_empty()
     }
 
     /// The encoded size of the writes added so far.
     #[must_use]
     #[inline]
     pub fn bytes(&self) -> usize {
-        self.writes.len()
+        self.writes.len() + self.sets.len()
     }
 
     /// Returns the entry with the added writes and these times (see [`Command`]), and empties the writer. A single write
@@ -141,6 +172,7 @@ impl EntryWriter {
     ///
     /// If no write was added.
     pub fn finish(&mut self, stamp_ms: u64, behind_ms: u64) -> Bytes {
+        self.end_sets();
         let version = self.version.take().unwrap_or(WITH_WALL_CLOCK);
         let (version_and_flags, body) = match std::mem::take(&mut self.count) {
             0 => panic!("an entry has a write"),
@@ -157,13 +189,14 @@ impl EntryWriter {
     /// Frees unused capacity.
     pub fn free_buffer(&mut self) {
         self.writes.shrink_to_fit();
+        self.sets.shrink_to_fit();
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Feature, Run, Session, feature_of, is_split};
+    use crate::{Expiry, Feature, Run, Session, feature_of, is_split};
 
     const ENTRY: &[u8] = b"\x0e\x02\x09\0\0\0\0\0\0\0\x02\
         \0\x08\x01a\
@@ -230,6 +263,42 @@ mod tests {
             assert_eq!(entry, alone[0].encode_to_bytes());
             assert_eq!(decode(&entry).unwrap(), alone);
         }
+    }
+
+    #[test]
+    fn consecutive_sets_become_one_operation_and_keep_their_place() {
+        let set = |key, expiry| PlainSet {
+            key,
+            value: b"v",
+            expiry,
+        };
+        let sets = [set(b"a", None), set(b"b", Some(Expiry::At(10))), set(b"c", None)];
+        let mut writer = EntryWriter::default();
+        writer.add_set(5, sets[0]);
+        writer.add_set(4, sets[1]);
+        writer.add(None, &Op::Noop);
+        writer.add_set(3, sets[2]);
+        let ops = Vec::from_iter(
+            decode(&writer.finish(9, 2))
+                .unwrap()
+                .into_iter()
+                .map(|command| command.op),
+        );
+        assert!(matches!(
+            ops[..],
+            [
+                Op::Sets { last_slot: 5, .. },
+                Op::Noop,
+                Op::Sets { last_slot: 3, .. }
+            ]
+        ));
+        let [a, b, c] = sets.map(PlainSet::to_op);
+        assert_eq!(
+            Vec::from_iter(ops.into_iter().flat_map(Op::into_single_writes)),
+            [a, b, Op::Noop, c]
+        );
+        writer.add_set(5, sets[0]);
+        assert!(Command::decode(&writer.finish(9, 2)).is_ok());
     }
 
     #[test]

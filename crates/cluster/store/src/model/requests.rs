@@ -263,7 +263,7 @@ pub(crate) fn is_on_keys(op: &Op) -> bool {
 
 /// A rough measure of the work of applying a write that may share a log entry; 1 for a SET. `None` for a write that
 /// needs its own entry: one on the whole shard, or one so large that sharing would gain nothing.
-#[inline]
+#[inline(always)]
 pub(crate) fn weight_in_shared_entry(op: &Op) -> Option<usize> {
     const BYTES_MAX: usize = 8 << 10;
     const COMMAND: usize = 4;

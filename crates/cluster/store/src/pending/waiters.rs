@@ -16,6 +16,8 @@ pub(crate) enum Waiter {
     /// A client of this node whose request may be tried again: a write with an exactly-once session, or see
     /// [`Waiter::retrying`].
     Session(Box<Routed>),
+    /// Clients of this node whose SETs are one `Op::Sets`, in their order.
+    SetBatch(Vec<Ticket>),
     /// A peer that forwarded a request.
     Peer { store: StoreId, id: u64 },
     /// Nobody waits: it is a write of the store itself.

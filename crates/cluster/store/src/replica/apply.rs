@@ -362,7 +362,9 @@ impl Replica {
                 Some((outcome, moved)) => (outcome, moved.map(|moved| Retry::Moved(moved.0, moved.1))),
                 None => {
                     // Only writes on keys are tried again. Others were meant for the shard as it was.
-                    let op = replaced.map(|op| *op).filter(model::is_on_keys);
+                    let op = replaced
+                        .map(|op| *op)
+                        .filter(|op| model::is_on_keys(op) || matches!(op, Op::Sets { .. }));
                     (Outcome::Superseded, op.map(Retry::Superseded))
                 }
             };

@@ -3,17 +3,24 @@
 //! Consecutive small writes of clients share an entry, whichever node they come from. Each keeps its own session and gets
 //! its own outcome (S8), so nothing but the cost depends on which writes share one.
 //!
+//! Plain SETs of this node's clients have no session and always succeed. Consecutive ones are packed further, into one
+//! operation with one outcome, which spares every replica decoding them one by one.
+//!
 //! Codes such as S8 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
-use quorate_proto::{Command, Commands, EntryWriter, Op};
+use quorate_proto::{Command, Commands, EntryWriter, Op, PlainSet};
 
-use crate::pending::waiters::NewWrite;
+use crate::pending::routed::Ticket;
+use crate::pending::waiters::{NewWrite, Waiter};
 
 /// Limits that usually keep a shared entry small enough to be applied on the reactor thread: its size, and the sum of
 /// its writes' [weights](crate::model::weight_in_shared_entry).
 const BYTES_MAX: usize = 32 << 10;
 const WEIGHT_MAX: usize = 128;
+
+/// How much earlier than its own deadline a SET may time out because it is in a batch.
+const DEADLINE_SPREAD_US: u64 = 1_000;
 
 #[derive(Default)]
 pub(super) struct NewEntries {
@@ -39,15 +46,16 @@ impl NewEntries {
         self.writes.is_empty()
     }
 
-    /// Seals the open entry unless the command can join it. `weight` is `None` if the command needs an entry of its own.
-    /// Returns the number of entries before the command's.
+    /// Seals the open entry unless a write with these times can join it. `weight` is `None` if the write needs an entry of
+    /// its own. Returns the number of entries before the write's.
     #[inline]
-    pub(super) fn make_room(&mut self, command: &Command, weight: Option<usize>) -> usize {
+    pub(super) fn make_room(&mut self, times: (u64, Option<u64>), weight: Option<usize>) -> usize {
         let joins = weight.is_some_and(|weight| self.open_weight + weight <= WEIGHT_MAX)
             && self.open.bytes() < BYTES_MAX
-            && self.open_times == (command.stamp_ms, command.behind_ms);
+            && self.open_times == times;
         if !joins {
             self.seal();
+            self.open_times = times;
         }
         self.sealed.len()
     }
@@ -59,9 +67,43 @@ impl NewEntries {
             return self.add_alone(command.encode_to_bytes(), write);
         };
         self.open.add(command.session.as_ref(), &command.op);
-        self.open_times = (command.stamp_ms, command.behind_ms);
         self.open_weight += weight;
         self.writes.push((self.sealed.len(), write));
+    }
+
+    /// Whether a SET with this deadline may be packed with the SETs before it, if there are any.
+    #[inline]
+    pub(super) fn can_add_set(&self, deadline_us: u64) -> bool {
+        let is_near = |(_, batch): &(usize, NewWrite)| {
+            deadline_us.wrapping_sub(batch.deadline_us) <= DEADLINE_SPREAD_US
+        };
+        !self.open.ends_with_sets() || self.writes.last().is_some_and(is_near)
+    }
+
+    /// Adds a plain SET after [`NewEntries::make_room`] for a weight of 1. Returns whether it has joined earlier ones.
+    #[inline]
+    pub(super) fn add_set(
+        &mut self,
+        (slot, set): (u16, PlainSet<'_>),
+        ticket: Ticket,
+        deadline_us: u64,
+    ) -> bool {
+        let joins = self.open.ends_with_sets();
+        self.open.add_set(slot, set);
+        self.open_weight += 1;
+        if !joins {
+            let batch = NewWrite {
+                waiter: Waiter::SetBatch(Vec::with_capacity(8)),
+                deadline_us,
+                request: None,
+            };
+            self.writes.push((self.sealed.len(), batch));
+        }
+        match self.writes.last_mut().map(|(_, write)| &mut write.waiter) {
+            Some(Waiter::SetBatch(tickets)) => tickets.push(ticket),
+            _ => unreachable!("the last operation is a SET batch"),
+        }
+        joins
     }
 
     /// Adds an encoded entry with one write.

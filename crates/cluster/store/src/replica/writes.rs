@@ -9,7 +9,9 @@
 use std::collections::VecDeque;
 
 use quorate_model_common::sessions::OpenSession;
-use quorate_proto::{Command, Commands, Feature, ForwardBody, Op, Outcome, SessionWrite, UnknownReason};
+use quorate_proto::{
+    Command, Commands, Feature, ForwardBody, Op, Outcome, PlainSet, SessionWrite, UnknownReason,
+};
 use quorate_raft::{Entry, Index, Payload, ProposeError, StepError, Term};
 use quorate_storage::StoreId;
 use quorate_storage::engine::{Engine, EngineError};
@@ -20,7 +22,7 @@ use crate::error::StoreError;
 use crate::host::Host;
 use crate::model::{self, Encoded};
 use crate::outage::Outage;
-use crate::pending::routed::Routed;
+use crate::pending::routed::{Routed, Ticket};
 use crate::pending::waiters::{NewWrite, PendingWrite, QueuedWrite, Waiter};
 use crate::pending::waiting::{Interruption, Progress, Timeouts};
 use crate::time::Times;
@@ -96,12 +98,47 @@ impl Replica {
         let knows_wall_clock = host.knows(Feature::WallClockDeadlines);
         command.behind_ms = knows_wall_clock.then(|| stamp_ms - times.wall_ms);
         let now_ms = command.wall_ms().unwrap_or(stamp_ms);
-        let entries_before = self.writes.new.make_room(&command, weight);
+        let entries_before = self.writes.new.make_room((stamp_ms, command.behind_ms), weight);
         // The model sees the log up to the entry before the write's.
         let (model, mut shard) = self.lend();
         shard.unproposed = entries_before;
         command.op = model.propose(&shard, op, now_ms);
         self.writes.new.add(&command, weight, write);
+        self.mark_dirty(host);
+    }
+
+    /// Whether a plain SET may join a SET batch. Not if a split may be in the log before it: the whole batch would be
+    /// refused for one key, and later writes of the other keys would overtake it.
+    #[inline]
+    pub(crate) fn can_batch_set(&self, host: &Host, deadline_us: u64) -> bool {
+        let keeps_slots = self.applied.term == self.raft.term() && !self.is_splitting();
+        keeps_slots && host.knows(Feature::SharedEntries) && self.writes.new.can_add_set(deadline_us)
+    }
+
+    /// Like [`Self::take_write`], for a [`PlainSet`] of a key in `slot`, if [`Self::can_batch_set`] holds.
+    #[inline]
+    pub(crate) fn take_set(
+        &mut self,
+        host: &mut Host,
+        times: Times,
+        (slot, op): (u16, Op),
+        ticket: Ticket,
+        deadline_us: u64,
+    ) {
+        let stamp_ms = self.next_stamp_ms(times);
+        self.writes.stamp_ms = stamp_ms;
+        let entries_before = self
+            .writes
+            .new
+            .make_room((stamp_ms, Some(stamp_ms - times.wall_ms)), Some(1));
+        let (model, mut shard) = self.lend();
+        shard.unproposed = entries_before;
+        let op = model.propose(&shard, op, times.wall_ms);
+        let set = PlainSet::of(&op).expect("it is a plain SET");
+        if self.writes.new.add_set((slot, set), ticket, deadline_us) {
+            // The batch counts as one write when it is proposed.
+            self.load.serve(1);
+        }
         self.mark_dirty(host);
     }
 
@@ -201,12 +238,25 @@ impl Replica {
 
     /// Sends back the writes of this turn. They were never appended (O1), so they can be tried again.
     fn refuse_new(&mut self, host: &mut Host, reason: &ProposeError) {
-        for (mut write, op) in self.writes.new.take_refused() {
-            if let (Waiter::Client(ticket), None) = (&write.waiter, &write.request) {
-                let request = Routed::again(*ticket, ForwardBody::Write(op), write.deadline_us);
-                write.request = Some(Box::new(request));
+        for (write, op) in self.writes.new.take_refused() {
+            // Writes on the fast path have kept no request.
+            let tickets = match write.waiter {
+                Waiter::SetBatch(tickets) => tickets,
+                Waiter::Client(ticket) if write.request.is_none() => vec![ticket],
+                _ => {
+                    self.refused(host, write, reason);
+                    continue;
+                }
+            };
+            for (ticket, op) in tickets.into_iter().zip(op.into_single_writes()) {
+                let request = Routed::again(ticket, ForwardBody::Write(op), write.deadline_us);
+                let single = NewWrite {
+                    waiter: Waiter::Client(ticket),
+                    deadline_us: write.deadline_us,
+                    request: Some(Box::new(request)),
+                };
+                self.refused(host, single, reason);
             }
-            self.refused(host, write, reason);
         }
     }
 

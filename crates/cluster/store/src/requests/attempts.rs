@@ -24,6 +24,16 @@ impl Requests {
         let own = host.id();
         let (ticket, refusal) = match (waiter, outcome) {
             (Waiter::Session(routed), outcome) => return self.attempt_ended(host, routed, own, outcome),
+            (Waiter::SetBatch(tickets), Outcome::Done(Answer::Ok)) => {
+                return tickets
+                    .iter()
+                    .for_each(|ticket| self.finish(host, ticket, ClientOutcome::Done(Answer::Ok)));
+            }
+            (Waiter::SetBatch(tickets), outcome) => {
+                return tickets
+                    .into_iter()
+                    .for_each(|ticket| self.ended(host, Waiter::Client(ticket), outcome.clone()));
+            }
             (Waiter::Peer { .. } | Waiter::None, _) => return, // the host has answered
             (Waiter::Client(ticket), Outcome::Done(answer)) => {
                 return self.finish(host, &ticket, ClientOutcome::Done(answer));

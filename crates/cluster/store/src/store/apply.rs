@@ -282,6 +282,13 @@ impl Store {
                 let routed = Routed::again(ticket, ForwardBody::Write(op), deadline_us);
                 self.requests.attempt_ended_here(&mut self.host, routed, outcome);
             }
+            Waiter::SetBatch(tickets) => {
+                for (ticket, op) in tickets.into_iter().zip(op.into_single_writes()) {
+                    let routed = Routed::again(ticket, ForwardBody::Write(op), deadline_us);
+                    self.requests
+                        .attempt_ended_here(&mut self.host, routed, outcome.clone());
+                }
+            }
             waiter => self.host.answer(waiter, outcome),
         }
     }

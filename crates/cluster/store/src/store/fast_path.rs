@@ -5,7 +5,7 @@
 //! it has to be retried. If anything is in the way, nothing is changed, and the caller makes an ordinary request.
 
 use quorate_model_common::Budgeted;
-use quorate_proto::{Answer, ForwardBody, Op, Query};
+use quorate_proto::{Answer, ForwardBody, Op, PlainSet, Query};
 use quorate_request::DATABASES_SLOT;
 
 use super::Store;
@@ -56,6 +56,51 @@ impl Store {
         let (mut parts, ..) = self.parts();
         let (model, context) = parts.lend(times, at);
         matches!(model.admit(&context, op), Admission::Now)
+    }
+
+    /// Like [`FastPath::write`], but never packs a SET with others. The write's key changes are then reported under its
+    /// `id`, which a client that tracks keys needs.
+    pub(super) fn write_at_leader(
+        &mut self,
+        times: Times,
+        id: RequestId,
+        stream: u64,
+        slot: u16,
+        body: &mut ForwardBody,
+        timeout_ms: u32,
+    ) -> bool {
+        let dedicated = (slot == DATABASES_SLOT)
+            .then(|| self.shards.dedicated_place(body))
+            .flatten();
+        let Some(at) = self.leader_at(dedicated.or_else(|| self.shards.place_of_slot(slot))) else {
+            return false;
+        };
+        let is_accepted = model::feature_of(body).is_none_or(|feature| self.host.knows(feature))
+            && !model::needs_session(body);
+        let target = Target::Slot(slot);
+        if let ForwardBody::Write(op) = body
+            && is_accepted
+            && self.may_write(times, at, op)
+            && let Some(ticket) =
+                self.requests
+                    .write_here(&self.host, id, OrderingQueueKey { stream, target })
+        {
+            self.services.complete(op);
+            let write = NewWrite {
+                waiter: Waiter::Client(ticket),
+                deadline_us: times.mono_us.saturating_add(u64::from(timeout_ms) * 1000),
+                request: None,
+            };
+            self.shards[at].take_write(
+                &mut self.host,
+                times,
+                std::mem::replace(op, Op::Noop),
+                None,
+                write,
+            );
+            return true;
+        }
+        false
     }
 
     /// Answers commands that travel as their words, in any database.
@@ -113,37 +158,22 @@ impl FastPath for Store {
         body: &mut ForwardBody,
         timeout_ms: u32,
     ) -> bool {
-        let dedicated = (slot == DATABASES_SLOT)
-            .then(|| self.shards.dedicated_place(body))
-            .flatten();
-        let Some(at) = self.leader_at(dedicated.or_else(|| self.shards.place_of_slot(slot))) else {
-            return false;
-        };
-        let is_accepted = model::feature_of(body).is_none_or(|feature| self.host.knows(feature))
-            && !model::needs_session(body);
         let target = Target::Slot(slot);
+        let deadline_us = times.mono_us.saturating_add(u64::from(timeout_ms) * 1000);
         if let ForwardBody::Write(op) = body
-            && is_accepted
+            && PlainSet::of(op).is_some()
+            && let Some(at) = self.leader_at(self.shards.place_of_slot(slot))
+            && self.shards[at].descriptor().has_slot(slot)
+            && self.shards[at].can_batch_set(&self.host, deadline_us)
             && self.may_write(times, at, op)
             && let Some(ticket) =
                 self.requests
                     .write_here(&self.host, id, OrderingQueueKey { stream, target })
         {
-            self.services.complete(op);
-            let write = NewWrite {
-                waiter: Waiter::Client(ticket),
-                deadline_us: times.mono_us.saturating_add(u64::from(timeout_ms) * 1000),
-                request: None,
-            };
-            self.shards[at].take_write(
-                &mut self.host,
-                times,
-                std::mem::replace(op, Op::Noop),
-                None,
-                write,
-            );
+            let set = (slot, std::mem::replace(op, Op::Noop));
+            self.shards[at].take_set(&mut self.host, times, set, ticket, deadline_us);
             return true;
         }
-        false
+        self.write_at_leader(times, id, stream, slot, body, timeout_ms)
     }
 }

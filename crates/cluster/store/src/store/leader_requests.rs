@@ -10,7 +10,7 @@ use quorate_proto::{Answer, ForwardBody, Op, Outcome, Session, SessionWrite};
 
 use super::Store;
 use super::read_queue::Reader;
-use crate::api::{ClientOutcome, ClientRequest, FastPath, Refusal, Target};
+use crate::api::{ClientOutcome, ClientRequest, Refusal, Target};
 use crate::error::StoreError;
 use crate::membership::manage::manage;
 use crate::model::{self, Admission};
@@ -25,7 +25,7 @@ impl Store {
     pub(super) fn client(&mut self, times: Times, mut request: ClientRequest) -> Result<(), StoreError> {
         if let (Target::Slot(slot), ForwardBody::Write(_), None) =
             (request.target, &request.body, request.session)
-            && self.write(
+            && self.write_at_leader(
                 times,
                 request.id,
                 request.stream,

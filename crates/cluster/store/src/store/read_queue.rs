@@ -395,7 +395,7 @@ impl Reader {
                         ReadGroup::Slot(*store, slot)
                     }
                     (Waiter::Peer { store, .. }, _) => ReadGroup::Shard(*store, *shard),
-                    (Waiter::Session(_) | Waiter::None, _) => ReadGroup::None,
+                    (Waiter::Session(_) | Waiter::None | Waiter::SetBatch(_), _) => ReadGroup::None,
                 }
             }
             Self::Follower { read, .. } => ReadGroup::Following(read.worker, read.ordering_queue),

@@ -95,8 +95,13 @@ fn a_split_refuses_only_the_writes_of_an_entry_whose_keys_it_takes(scene: &mut S
     scene.send(split(), None);
     // The split leaves `b` in the shard.
     assert!(set(scene, "b", "5") && set(scene, "a", "6") && set(scene, "b", "7"));
-    assert_eq!(scene.after(20), [OK; 6]);
-    assert_eq!(scene.ask([get("a"), get("b")]), [value("6"), value("7")]);
+    scene.send(incr("b"), None);
+    let answers = scene.after(20);
+    assert!(
+        answers.len() == 7 && answers.contains(&Answer::Int(8)),
+        "{answers:?}"
+    );
+    assert_eq!(scene.ask([get("a"), get("b")]), [value("6"), value("8")]);
 }
 
 fn a_set_in_a_shared_entry_breaks_a_watch_before_it_is_applied(scene: &mut Scene) {

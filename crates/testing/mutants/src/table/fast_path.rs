@@ -55,6 +55,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         area: "outcomes",
+        name: "sets-bundled-behind-a-split",
+        breaks: "a SET is refused because a split takes away the key of another, and a later write overtakes it",
+        suite: "holds",
+        check: "a split refuses only the writes",
+        file: "crates/cluster/store/src/replica/writes.rs",
+        original: "&& `!self.is_splitting()`",
+        replacement: "true",
+    },
+    Mutant {
+        area: "outcomes",
         name: "batch-runs-again-after-a-split",
         breaks: "S8: the answers of a forwarded batch all stay with the old shard, so a retry at the new one runs again",
         suite: "batches",

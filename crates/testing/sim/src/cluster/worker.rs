@@ -105,7 +105,7 @@ impl Worker {
         !self.mail.is_empty()
     }
 
-    /// The named clients of scripted scenarios have no connection. Two in three of their reads are offered to the fast
+    /// The named clients of scripted scenarios have no connection. Two in three of their requests are offered to the fast
     /// path, so that the scenarios cover both paths.
     fn takes_fast_path(&mut self, times: Times, request: &ClientRequest) -> bool {
         let &ClientRequest {
@@ -121,8 +121,14 @@ impl Worker {
         };
         match &request.body {
             _ if id.0.is_multiple_of(3) => false,
-            // The store offers each write to the fast path itself.
-            ForwardBody::Write(_) => false,
+            ForwardBody::Write(_) => self.store.write(
+                times,
+                id,
+                stream,
+                slot,
+                &mut request.body.clone(),
+                request.timeout_ms,
+            ),
             ForwardBody::Read(query) => {
                 let Some(answer) = self.store.read(times, stream, slot, query) else {
                     return false;

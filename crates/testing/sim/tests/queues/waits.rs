@@ -60,7 +60,12 @@ fn hinder_answers(scene: &mut Scene, to: usize, verdict: Verdict) -> FilterId {
 fn a_push_wakes_no_more_than_it_can_serve(seed: u64) -> Result<(), Violation> {
     let mut scene = Scene::new(seed)?;
     let line = line::<6>(&mut scene)?;
-    let last = |scene: &Scene| scene.world.logged_writes(others[0], 1);
+    let last = |scene: &Scene| {
+        scene
+            .world
+            .replica(scene.nodes[0], 1)
+            .map_or(0, |replica| replica.last.0)
+    };
     let before = last(&scene);
     serve(&mut scene, &line)?;
     assert_eq!(last(&scene) - before, 12, "an element takes one push and one pop");
@@ -278,12 +283,7 @@ fn many_waiters_outlive_their_leader(count: u64) -> Result<u64, Violation> {
     scene.world.run_for(SECOND)?;
     scene.world.crash(leader);
     scene.world.run_for(ELECTED_US)?;
-    let last = |scene: &Scene| {
-        scene
-            .world
-            .replica(others[0], 1)
-            .map_or(0, |replica| replica.last.0)
-    };
+    let last = |scene: &Scene| scene.world.logged_writes(others[0], 1);
     let before = last(&scene);
     let elements: Vec<_> = (0..count).map(|element| element.to_string()).collect();
     scene.ask(

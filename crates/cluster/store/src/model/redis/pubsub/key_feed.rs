@@ -42,7 +42,8 @@ impl Report {
             Some(Waiter::Client(ticket)) => (Some(ticket.id), None),
             Some(Waiter::Session(routed)) => (Some(routed.ticket().id), None),
             Some(Waiter::Peer { store, id }) => (None, Some((*store, *id))),
-            Some(Waiter::None) | None => (None, None),
+            // The SETs of a client that tracks keys never go into a SET batch.
+            Some(Waiter::None | Waiter::SetBatch(_)) | None => (None, None),
         };
         match keys.filter(|_| self.bytes <= REPORT_BYTES_MAX) {
             Some(keys) if keys.is_empty() => {}
