@@ -233,6 +233,7 @@ impl ClientSession {
     }
 
     /// Whether any limit, or a command that runs alone, keeps the next command from starting.
+    #[inline]
     fn full(&self) -> bool {
         self.replies.len() >= self.flow.limits.pipeline_depth_max
             || self.expected_bytes() >= REPLY_BYTES_EXPECTED_MAX

@@ -112,9 +112,10 @@ impl Footprint {
         self.slot == COORDINATOR_SLOT || self.may_leave_slot
     }
 
-    /// Whether it is a barrier, or a transaction outside the databases 1 to 15, whose requests all share a slot.
-    pub(super) fn is_often_awaited(self) -> bool {
-        self.is_barrier() || self.role == Role::Program && self.slot != DATABASES_SLOT
+    /// Whether it is a barrier, or a transaction that those on other slots follow. The databases 1 to 15 have one slot.
+    pub(super) fn is_often_awaited(self, order: PipelineOrder) -> bool {
+        self.is_barrier()
+            || self.role == Role::Program && order != PipelineOrder::Slot && self.slot != DATABASES_SLOT
     }
 
     /// Whether the request waits only for barriers, unless the order is `Full`.

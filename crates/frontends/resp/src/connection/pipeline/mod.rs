@@ -193,7 +193,7 @@ impl Pipeline {
         let lingers = has_more_input
             && self.rules.may_gather
             && self.rules.allows_cross_shard
-            && footprint.is_often_awaited();
+            && footprint.is_often_awaited(self.rules.order);
         let goes = if self.is_free(footprint) {
             self.awaited_read(replies, entry_id, footprint).is_none()
         } else {
