@@ -9,15 +9,25 @@ use siphasher::sip::SipHasher13;
 /// relative.
 #[must_use]
 pub fn fingerprint(op: &Op) -> u64 {
-    let mut bytes = Vec::with_capacity(op.bytes() + 32);
     match op {
-        Op::Run(run) => Op::Run(Box::new(as_sent(run))).encode(&mut bytes),
-        Op::RunIn(run_in) => {
-            let (database, run) = (run_in.database, as_sent(&run_in.run));
-            Op::RunIn(Box::new(RunIn { database, run })).encode(&mut bytes);
-        }
-        op => op.encode(&mut bytes),
+        Op::Run(run) => fingerprint_of_run(None, run),
+        Op::RunIn(run_in) => fingerprint_of_run(Some(run_in.database), &run_in.run),
+        op => hash_of(op),
     }
+}
+
+/// The [`fingerprint`] of these commands as an [`Op::RunIn`] with a database, and otherwise as an [`Op::Run`].
+pub(crate) fn fingerprint_of_run(database: Option<u8>, run: &Run) -> u64 {
+    let run = as_sent(run);
+    hash_of(&match database {
+        None => Op::Run(Box::new(run)),
+        Some(database) => Op::RunIn(Box::new(RunIn { database, run })),
+    })
+}
+
+fn hash_of(op: &Op) -> u64 {
+    let mut bytes = Vec::with_capacity(op.bytes() + 32);
+    op.encode(&mut bytes);
     SipHasher13::new_with_key(b"quorate/session1").hash(&bytes)
 }
 

@@ -1,11 +1,17 @@
-//! Transactions and scripts on many keys of all shards succeed with default settings, in few passes.
+//! Transactions and scripts on many keys of all shards succeed, in few passes.
 
 use std::process::Command;
 use std::time::Duration;
 
-use super::{expect, open};
+use super::{PATIENT, expect, open};
 use crate::queues::Line;
 use crate::support::{Cluster, metric, run_to_end, until};
+
+/// A node with default settings. An unoptimized one is some ten times slower, and so gets longer timeouts.
+fn start() -> Cluster {
+    let patient = [PATIENT, &["--script-timeout-ms", "50000"]].concat();
+    Cluster::alone_with(if cfg!(debug_assertions) { &patient[..] } else { &[] })
+}
 
 /// Sends a command for each number below `count`, which takes the place of `#`. Returns the replies.
 fn each(line: &mut Line, count: usize, command: &str) -> Vec<String> {
@@ -25,15 +31,15 @@ fn transaction(line: &mut Line, count: usize, command: &str) -> String {
 fn expect_passes(cluster: &Cluster, batches: f64, passes_max: f64) {
     let node = &cluster.nodes[0];
     until("the batches are counted", || {
-        metric(node, "quorate_store_batches_committed_total") >= batches
+        metric(node, "store_batches_committed_total") >= batches
     });
-    let passes = metric(node, "quorate_store_batch_passes_total");
+    let passes = metric(node, "store_batch_passes_total");
     assert!(passes <= passes_max, "{passes} passes");
 }
 
 #[test]
 fn many_large_collections_are_read_at_once() {
-    let cluster = Cluster::alone();
+    let cluster = start();
     let (line, value) = (&mut open(&cluster, 0), "v".repeat(6000));
     each(line, 1100, &format!("HSET hash# field {value}"));
     each(line, 300, &format!("RPUSH list#{}", " e".repeat(200)));
@@ -49,7 +55,7 @@ fn many_large_collections_are_read_at_once() {
 
 #[test]
 fn a_script_follows_a_long_chain_of_keys() {
-    let cluster = Cluster::alone();
+    let cluster = start();
     let line = &mut open(&cluster, 0);
     let links = String::from_iter((0..1100).map(|at| format!(" key{at} key{}", at + 1)));
     expect(line, &format!("MSET{links}"), "+OK");
@@ -61,7 +67,7 @@ fn a_script_follows_a_long_chain_of_keys() {
 #[test]
 #[ignore = "needs Node with BullMQ"]
 fn bullmq_lists_and_removes_a_thousand_large_jobs() {
-    let cluster = Cluster::alone();
+    let cluster = start();
     open(&cluster, 0);
     let mut command = Command::new("node");
     command.arg(format!(

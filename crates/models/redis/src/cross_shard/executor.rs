@@ -23,7 +23,7 @@ use super::chain::Trail;
 use super::fetched::Fetched;
 use super::need::Need;
 use super::recent::RecentKeys;
-use super::rows::{slot_of, space_of, with_space};
+use super::rows::{slot_of, slot_of_engine_key, space_of, with_space};
 use super::speculation::Speculation;
 use super::transaction::{Effects, TOO_MUCH, Transaction};
 use super::view::{PartialView, Region};
@@ -406,7 +406,7 @@ impl Attempt {
         let rows = changes
             .iter()
             .filter(|(row, _)| ![FLUSHED, layout::GENERATIONS].contains(&row[0]));
-        let mut slots = BTreeSet::from_iter(rows.map(|(row, _)| slot_of(&without_space(row))));
+        let mut slots = BTreeSet::from_iter(rows.map(|(row, _)| slot_of_engine_key(row)));
         slots.extend(effects.answers.iter().map(|answer| answer.slot));
         slots.extend(&publishers);
         let frees_space = transaction.frees_space(setting.time.now_ms());

@@ -12,7 +12,7 @@
 
 use bytes::Bytes;
 
-use super::rows::hashed_key_of;
+use crate::layout::{self, unsharded};
 use crate::text::glob::glob_match;
 
 /// First byte of a virtual row.
@@ -66,6 +66,17 @@ pub(super) fn real_name(row: &[u8]) -> &[u8] {
         [MATCHING, length, rest @ ..] => rest.get(usize::from(*length)..).unwrap_or_default(),
         _ => row,
     }
+}
+
+/// The hash and the user key in the row of a key of any database, given without its space.
+fn hashed_key_of(row: &[u8]) -> Option<(u32, &[u8])> {
+    let hashed = match row.split_first()? {
+        (&layout::DATA, rest) => rest.get(size_of::<u16>()..)?,
+        (&unsharded::KEY, rest) => rest.get(unsharded::NUMBER_BYTES..)?,
+        _ => return None,
+    };
+    let (hash, key) = hashed.split_first_chunk()?;
+    Some((u32::from_be_bytes(*hash), key))
 }
 
 #[cfg(test)]

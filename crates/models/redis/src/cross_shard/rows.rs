@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::matching::real_name;
+use super::participant::{slot_of_key_row, slot_of_row};
 use crate::layout::{self, DATABASES_SLOT, FETCHED, Space, unsharded};
 
 pub(super) fn with_space(row: &[u8]) -> Bytes {
@@ -15,24 +16,18 @@ pub(super) fn space_of(row: &[u8]) -> Space {
 
 /// The slot of a row without its space, or of the start of a range.
 pub(super) fn slot_of(row: &[u8]) -> u16 {
-    crate::cross_shard::participant::slot_of_row(real_name(row)).unwrap_or(DATABASES_SLOT)
+    slot_of_row(real_name(row)).unwrap_or(DATABASES_SLOT)
+}
+
+/// Like [`slot_of`], for a row with its space.
+pub(super) fn slot_of_engine_key(row: &[u8]) -> u16 {
+    slot_of_key_row(row).unwrap_or_else(|| slot_of(&layout::without_space(row)))
 }
 
 /// The user key in a row of database 0, given without its space.
 pub(super) fn key_of(row: &[u8]) -> Option<&[u8]> {
     row.strip_prefix(&[layout::DATA])?
         .get(size_of::<u16>() + size_of::<u32>()..)
-}
-
-/// The hash and the user key in the row of a key of any database, given without its space.
-pub(super) fn hashed_key_of(row: &[u8]) -> Option<(u32, &[u8])> {
-    let hashed = match row.split_first()? {
-        (&layout::DATA, rest) => rest.get(size_of::<u16>()..)?,
-        (&unsharded::KEY, rest) => rest.get(unsharded::NUMBER_BYTES..)?,
-        _ => return None,
-    };
-    let (hash, key) = hashed.split_first_chunk()?;
-    Some((u32::from_be_bytes(*hash), key))
 }
 
 /// For an element's row without its space: the prefix of all rows of its collection, and the generation (the number in

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use quorate_proto::{
-    Answer, CrossShard, Op, Outcome, PreparedAnswer, Publication, Reply, ReplyWriter, Run, RunIn, Session,
+    Answer, CrossShard, Op, Outcome, PreparedAnswer, Publication, Reply, ReplyWriter, Run, Session,
     SessionRefusal, SessionWrite, WatchedKey, Work,
 };
 use quorate_request::{SLOTS, Unsplittable};
@@ -22,7 +22,7 @@ use crate::layout::{
 };
 use crate::scripts::gathered::{self, Replies};
 use crate::scripts::{self, Place, Runner, ScriptCall, Setting};
-use crate::sessions::fingerprint;
+use crate::sessions::{fingerprint, fingerprint_of_run};
 use crate::text::integer;
 use crate::txn::Txn;
 
@@ -397,11 +397,8 @@ fn watch_verdicts(
 fn identities(work: &Work) -> Vec<(u16, u64)> {
     match work {
         Work::Run { database, run, .. } => {
-            let op = match (*database, run.clone()) {
-                (0, run) => Op::Run(Box::new(run)),
-                (database, run) => Op::RunIn(Box::new(RunIn { database, run })),
-            };
-            vec![(answer_slot(work), fingerprint(&op))]
+            let database = Some(*database).filter(|database| *database > 0);
+            vec![(answer_slot(work), fingerprint_of_run(database, run))]
         }
         Work::Each(pairs) => Vec::from_iter(
             pairs

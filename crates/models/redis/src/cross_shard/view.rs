@@ -77,6 +77,8 @@ pub(super) struct PartialView<'a> {
     /// rows again.
     missed_regions: RefCell<BTreeSet<Region>>,
     reads: RefCell<BTreeMap<Region, Reads>>,
+    /// The name of the row that is being looked up, so that a hit allocates nothing.
+    row_buffer: RefCell<Vec<u8>>,
 }
 
 impl<'a> PartialView<'a> {
@@ -98,6 +100,7 @@ impl<'a> PartialView<'a> {
             missed_rows: RefCell::default(),
             missed_regions: RefCell::default(),
             reads: RefCell::default(),
+            row_buffer: RefCell::default(),
         }
     }
 
@@ -354,19 +357,26 @@ impl View for PartialView<'_> {
             let last = self.given.max(self.stored_generation());
             return Ok(Some(Bytes::copy_from_slice(&last.to_le_bytes())));
         }
-        let row = without_space(key);
-        if key[0] == FLUSHED || space_of(key) != FETCHED || self.is_new(&row) {
+        if key[0] == FLUSHED || space_of(key) != FETCHED {
+            return Ok(None);
+        }
+        let mut row = self.row_buffer.borrow_mut();
+        row.clear();
+        row.push(key[0]);
+        row.extend_from_slice(&key[layout::HEADER_BYTES..]);
+        if self.is_new(&row) {
             return Ok(None);
         }
         if CountRequest::of(&row).is_some() {
             return self.count(&row);
         }
-        if let Some(value) = self.fetched.rows.get(&row) {
+        if let Some((row, value)) = self.fetched.rows.get_key_value(&row[..]) {
             if let Some(value) = value {
-                self.note_found(&row, value);
+                self.note_found(row, value);
             }
             return Ok(value.clone());
         }
+        let row = Bytes::copy_from_slice(&row);
         let is_element = collection_of(&row).is_some();
         if (is_element || self.omits_strings.get()) && *self.fetched.known_from(&row) != row {
             return Ok(self.fetched.listed.get(&row).cloned());

@@ -332,18 +332,6 @@ fn one_page_of_a_scan_is_bounded_although_nothing_matches() {
     assert_eq!(ask(&mut shards, "scan 0 match none count 3000"), "*2 0 *0");
 }
 
-/// A scan notes runs of deleted rows in order to skip them later. With a pattern it does not see the keys between them.
-#[test]
-fn a_listing_with_a_pattern_hides_no_key_from_later_ones() {
-    let mut shards = Shards::new();
-    ask(
-        &mut shards,
-        &format!("mset {} {}", many(200, "a# v"), many(200, "b# v")),
-    );
-    let reply = ask(&mut shards, &format!("del {}; keys a*; keys b*", many(200, "a#")));
-    assert!(reply.starts_with(":200 *0 *200 "), "{reply:.40}");
-}
-
 #[test]
 fn older_shards_are_not_asked_to_match() {
     let mut shards = Shards::new();

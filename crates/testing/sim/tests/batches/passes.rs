@@ -1,5 +1,8 @@
 //! Scripted tests of the round trips that cross-shard transactions take, and of those that take very many (C14).
 
+use std::cell::Cell;
+use std::rc::Rc;
+
 use quorate_sim::script::BatchStep::LockSlots;
 use quorate_sim::script::{MILLISECOND, Verdict};
 use quorate_sim::{Setup, Violation};
@@ -12,6 +15,7 @@ scenes! {
     a_key_does_not_expire_before_the_clock_of_its_leader
     the_undeclared_keys_of_a_known_script_take_no_trip
     a_wrong_prediction_changes_no_result
+    a_listing_with_a_pattern_hides_no_key_from_later_ones
     a_long_chain_lets_others_pass
     a_chain_that_changes_between_its_time_slices_is_read_again
 }
@@ -61,19 +65,20 @@ fn a_key_does_not_expire_before_the_clock_of_its_leader(seed: u64) -> Played {
     stage.end()
 }
 
+/// The undeclared key is in the shard of `b`, so each round trip of a batch is a request to that shard.
 fn the_undeclared_keys_of_a_known_script_take_no_trip(seed: u64) -> Played {
     let mut stage = Stage::steady(Setup::new(3), seed)?;
     stage.world.set_clocks_right();
-    stage.check(COORDINATOR, ADD_JOB, "11")?;
-    let mut trips = Vec::new();
-    for reply in ["21", "31", "41", "51"] {
-        trips.push(
-            stage
-                .count_trips(|stage| stage.check(COORDINATOR, ADD_JOB, reply))?
-                .1,
-        );
+    let requests = Rc::new(Cell::new(0));
+    let counted = Rc::clone(&requests);
+    stage.world.filter(move |passing| {
+        counted.update(|count| count + u32::from(passing.to == B && asks(passing, LockSlots)));
+        Verdict::Pass
+    });
+    for (reply, trips) in [("11", "2"), ("21", "1"), ("31", "1"), ("41", "1")] {
+        stage.check(A, &ADD_JOB.replace("job:", "{f}job:"), reply)?;
+        expect(&requests.take().to_string(), trips)?;
     }
-    expect(&format!("{trips:?}"), "[4, 4, 4, 4]")?;
     stage.end()
 }
 
@@ -86,6 +91,17 @@ fn a_wrong_prediction_changes_no_result(seed: u64) -> Played {
         stage.check(A, ADD_JOB, reply)?;
     }
     stage.check(A, "mget a b job:2", "[1 1 nil]")?;
+    stage.end()
+}
+
+/// A scan notes runs of deleted rows in order to skip them later. With a pattern it does not see the keys between them.
+fn a_listing_with_a_pattern_hides_no_key_from_later_ones(seed: u64) -> Played {
+    let mut stage = Stage::new(seed)?;
+    let pairs = String::from_iter((0..60).map(|nth| format!(" gone{nth} 1 kept{nth} 1")));
+    stage.check(A, &format!("mset{pairs}"), "OK")?;
+    let delete = "for~_,key~in~ipairs(redis.call('keys','gone*'))do~redis.call('del',key)end";
+    let count = "return{#redis.call('keys','gone*'),#redis.call('keys','kept*')}";
+    stage.check(A, &format!("eval {delete}~{count} 2 a b"), "[0 60]")?;
     stage.end()
 }
 

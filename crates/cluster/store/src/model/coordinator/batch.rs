@@ -92,8 +92,6 @@ pub(super) enum End {
     Committed,
     /// Aborted without a failure. The remaining transactions run in another batch.
     Dropped,
-    /// Aborted because the time slice of its only transaction has ended.
-    Preempted,
     /// A shard refused a lock or voted no, or Raft refused the decision.
     Refused,
     /// The shard with this slot did not answer in time.
@@ -164,8 +162,13 @@ impl Batch {
     /// The votes need not wait: a shard in which a key was found expired is written, and so stays locked until the
     /// decision. Only a listing hides expired keys of a shard that it releases.
     fn is_in_commit_wait(&self, now_us: u64) -> bool {
+        let have_all_run = || {
+            self.members[self.executor.count()..]
+                .iter()
+                .all(Member::is_answered)
+        };
         now_us < self.executor.times_reached_us()
-            && (matches!(self.phase, Phase::Voting(_)) || self.executor.has_listed_keys())
+            && (matches!(self.phase, Phase::Voting(_)) || self.executor.has_listed_keys() && have_all_run())
     }
 
     /// Whether no client waits for the batch, or it contains the effects of a transaction that has already timed out.
@@ -203,7 +206,7 @@ impl Batch {
             } else if self.has_run_for(self.members[0].time_slice_us(), env.times.mono_us) {
                 // C14: others may be waiting for the coordinator, or for the locked slots.
                 self.members[0].preempt(&self.executor.fetched);
-                return self.fail(End::Preempted);
+                return self.fail(End::Dropped);
             }
         }
         self.asked_us = env.times.mono_us;

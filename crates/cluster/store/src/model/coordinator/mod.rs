@@ -212,7 +212,11 @@ impl Coordinator {
                 self.batch = Some(batch);
                 break;
             };
+            let had_time_slice = batch.members.iter().any(Member::was_preempted);
             self.end(env, batch, end);
+            if had_time_slice {
+                self.queue.defer_preempted();
+            }
         }
         if has_ticked {
             self.queue.tick(env, &mut self.out);
@@ -254,17 +258,11 @@ impl Coordinator {
                 .or_insert(Some(slot));
         }
         let mut members = batch.abort(&mut self.out);
-        for member in members
-            .iter_mut()
-            .filter(|_| ![End::Dropped, End::Preempted].contains(&end))
-        {
+        for member in members.iter_mut().filter(|_| end != End::Dropped) {
             member.failures += 1;
             self.is_paused |= member.failures > 1;
         }
         self.queue.put_back(members);
-        if end == End::Preempted {
-            self.queue.defer_preempted();
-        }
     }
 
     /// Takes the requests, proposals, passes and answers that the store must carry out.

@@ -140,6 +140,10 @@ impl Member {
         self.is_alone = true;
     }
 
+    pub(super) fn was_preempted(&self) -> bool {
+        self.preemptions > 0
+    }
+
     pub(super) fn is_answered(&self) -> bool {
         self.waiter.is_none()
     }
@@ -224,12 +228,12 @@ impl Queue {
         }
     }
 
-    /// Moves the preempted transactions behind all others, together with the later ones of their connections. So no
-    /// other transaction waits for more than one time slice.
+    /// Moves the preempted transactions behind all others, together with the later ones of their connections. So the
+    /// others get their turn between any two time slices.
     pub(super) fn defer_preempted(&mut self) {
         let mut origins = BTreeSet::new();
         let (deferred, others): (VecDeque<_>, _) = self.waiting.drain(..).partition(|member| {
-            if member.preemptions > 0 {
+            if member.was_preempted() {
                 origins.insert(member.origin);
             }
             origins.contains(&member.origin)
