@@ -211,7 +211,7 @@ fn every_key_waits_for_its_lock(seed: u64) -> Played {
         (&UNDECLARED.replace("1 f", "2 f b"), "[1 2]", "[1 2]"),
         ("multi; get f; get b; exec", "[nil 1]", "[nil 1]"),
         (&format!("once {id} 1 del f b"), "1", "[nil nil]"),
-        ("multi; incr f; exec", "nil", "[nil 1]"),
+        ("multi; incr f; get j; exec", "nil", "[nil 1]"),
     ] {
         stage.ask(A, "del a b f")?;
         let connection = stage.send(A, if reply == "nil" { "watch b" } else { "ping" });
@@ -272,6 +272,9 @@ fn a_pipeline_keeps_its_order(seed: u64) -> Played {
     stage.deliver(finish);
     expect(&stage.replies(sent)?.concat(), "OKOK")?;
     stage.check(A, "mget f b j", "[2 1 2]")?;
+    // Requests for different stores would wait for each other anyway.
+    stage.world.transfer_leader(stage.decider, B)?;
+    stage.pass(100)?;
     let leaves = "eval redis.call('mset','f',3,'a',3) 2 f b";
     stage.check(A, &format!("{leaves}; mset f 4 j 4; mget f a"), "[4 3]")?;
     // The two shards have the same leader, which does not order them with each other.
