@@ -3,7 +3,7 @@
 //! The store hands out a *round*: a snapshot of one shard, and a batch of its writes that contains scripts. A thread runs
 //! the round in its own interpreter and returns the scripts' effects, which the leader then replicates. This module
 //! enforces the limits on a script's time and memory. The coordinator of cross-shard transactions runs its passes as
-//! rounds too.
+//! rounds too. Read-only scripts come one by one, and have threads of their own, so that they never delay a write.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
@@ -23,7 +23,8 @@ use crate::config::ServerConfig;
 use crate::memory;
 use crate::pool::{Inbox, Options, Pool};
 
-/// How many shards of a node can run scripts at once. The threads never time out, so they keep their compiled scripts.
+/// How many shards of a node can run scripts at once, and how many read-only scripts can run. The threads never time out,
+/// so they keep their compiled scripts.
 const THREADS_MAX: usize = 16;
 
 /// Large, because scripts and their libraries can recurse deeply.
@@ -56,11 +57,18 @@ struct Limits {
 pub(crate) struct ScriptPool {
     limits: Limits,
     threads: Pool<Ended, Option<ScriptRunner>>,
+    read_threads: Pool<Ended, Option<ScriptRunner>>,
 }
 
 impl ScriptPool {
     pub(crate) fn new(config: &ServerConfig) -> Arc<Self> {
         let share = usize::try_from(memory::for_scripts()).unwrap_or(usize::MAX);
+        let threads = |name| {
+            Pool::new(Options {
+                stack_bytes: Some(STACK_BYTES),
+                ..Options::new(name, THREADS_MAX)
+            })
+        };
         Arc::new(Self {
             limits: Limits {
                 time: Duration::from_millis(config.script_timeout_ms.into()),
@@ -68,10 +76,8 @@ impl ScriptPool {
                 pool: MemoryPool::new(share.max(config.script_memory_bytes)),
                 effects: MemoryPool::new(usize::try_from(memory::for_effects()).unwrap_or(usize::MAX)),
             },
-            threads: Pool::new(Options {
-                stack_bytes: Some(STACK_BYTES),
-                ..Options::new("scripts", THREADS_MAX)
-            }),
+            threads: threads("scripts"),
+            read_threads: threads("scripts-read"),
         })
     }
 }
@@ -97,12 +103,17 @@ impl Scripts {
     /// Starts a round, whose commands are checked against `users`. Fails only if there is no thread and none can be started.
     pub(crate) fn begin(&self, round: Round, users: Arc<Table>, node: ScriptNode) -> std::io::Result<()> {
         let limits = self.pool.limits.clone();
+        let threads = if round.is_read() {
+            &self.pool.read_threads
+        } else {
+            &self.pool.threads
+        };
         let task = move |runner: &mut Option<ScriptRunner>| {
             runner
                 .get_or_insert_with(|| ScriptRunner::new(limits))
                 .run_round(round, users, node)
         };
-        self.pool.threads.submit(&self.inbox, [task])
+        threads.submit(&self.inbox, [task])
     }
 
     /// Hands the finished rounds to the store.
@@ -111,6 +122,7 @@ impl Scripts {
             let shard = rounded.shard();
             store.round_ended(times, rounded)?;
             if !share.is_empty()
+                && let Some(shard) = shard
                 && let Some((_, taken)) = store.applied_and_taken(shard)
             {
                 self.unapplied.push((shard, taken.0, share));
@@ -185,12 +197,9 @@ impl ScriptRunner {
 
     /// A panic in one request is contained by the round. Any other panic reaches the pool, which aborts the process.
     fn run_round(&mut self, round: Round, users: Arc<Table>, node: ScriptNode) -> Ended {
-        (self.users, self.node, self.round_began) = (users, Some(node), Instant::now());
+        (self.users, self.node) = (users, Some(node));
         self.stop.is_killed.replace(round.is_killed());
-        // One deadline for the whole round: the scripts of a transaction cannot be separated, so they share a limit.
-        self.stop
-            .deadline
-            .set(self.round_began + ROUND + self.limits.time);
+        self.start_clock();
         self.interpreter
             .report_version(RedisVersion::of(round.cluster_version()));
         (round.run(self), self.end_round())
@@ -297,7 +306,7 @@ impl Runner for ScriptRunner {
         let ran = match call.function {
             Some(name) => self.interpreter.run_function(&script, name, admit, &mut command),
             None => {
-                admit(self.interpreter.load(call.digest, source)?)?;
+                admit(quorate_lua::flags_of(source))?;
                 self.interpreter.run(&script, &mut command)
             }
         };
@@ -309,6 +318,14 @@ impl Runner for ScriptRunner {
         }
         self.effects_bytes += bytes;
         ran.map_err(|cut_off| self.error_of(cut_off))
+    }
+
+    /// One deadline for the whole round: the scripts of a transaction cannot be separated, so they share a limit.
+    fn start_clock(&mut self) {
+        self.round_began = Instant::now();
+        self.stop
+            .deadline
+            .set(self.round_began + ROUND + self.limits.time);
     }
 
     fn has_time(&self) -> bool {

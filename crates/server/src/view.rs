@@ -10,8 +10,7 @@ use std::time::{Duration, Instant};
 use quorate_proto::{KeySpace, StoreRecord};
 use quorate_resp::wire::Limits;
 use quorate_resp::{
-    Access, ClientLimits, Findings, Leaders, NodeStats, NodeView, Numbering, Pause, ScriptTexts, Sentinel,
-    StoreInfo,
+    Access, ClientLimits, Findings, Leaders, NodeStats, NodeView, Numbering, Pause, Sentinel, StoreInfo,
 };
 use quorate_storage::StoreId;
 use quorate_store::{RouteMode, SLOTS, ShardRoute, Store};
@@ -130,7 +129,7 @@ impl ViewKeeper {
             },
             key_events: store.key_events(),
             is_atomic: store.is_atomic(),
-            scripts: ScriptTexts::default(),
+            scripts: store.code_cache().clone(),
             sentinel: Sentinel::new(&config.sentinel_name).into(),
             cluster_version: store.version(),
             version: env!("CARGO_PKG_VERSION"),

@@ -34,16 +34,18 @@ pub(crate) enum Requester {
     Coordinator,
     FollowerReads,
     Users,
+    CodeCache,
 }
 
 impl Requester {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::ControllerClient,
         Self::Collector,
         Self::InDoubt,
         Self::Coordinator,
         Self::FollowerReads,
         Self::Users,
+        Self::CodeCache,
     ];
     const IDS_EACH: u64 = 1 << 29;
 

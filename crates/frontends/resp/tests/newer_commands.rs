@@ -188,7 +188,16 @@ fn only_calls_that_have_arrived_share_a_read_of_their_library() {
         client.complete(&read, ClientOutcome::Done(Answer::Reply(code.clone())));
         client.session.release_ahead(usize::MAX);
         client.with(|session, ctx| session.process(ctx));
-        let kinds = client.take().into_iter().map(|request| match request.body {
+        let mut requests = client.take();
+        // A change of libraries must end before the next command begins.
+        for write in requests
+            .iter()
+            .filter(|request| matches!(request.body, ForwardBody::Write(_)))
+        {
+            client.complete(write, ClientOutcome::Done(Answer::Ok));
+        }
+        requests.extend(client.take());
+        let kinds = requests.into_iter().map(|request| match request.body {
             ForwardBody::Write(_) => "write",
             _ => "read",
         });

@@ -39,6 +39,12 @@ pub fn digest(source: &[u8]) -> Bytes {
     sha1_smol::Sha1::from(source).digest().to_string().into()
 }
 
+/// The flags of a script. One with an invalid shebang line has none, and fails when it is compiled.
+#[must_use]
+pub fn flags_of(source: &[u8]) -> Flags {
+    shebang::split(source).map_or_else(|_| Flags::default(), |(flags, _)| flags)
+}
+
 /// A script and its inputs.
 #[derive(Clone, Copy, Debug)]
 pub struct Script<'a> {

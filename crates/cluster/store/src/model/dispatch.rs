@@ -118,9 +118,13 @@ impl Model {
 
     /// Completes and checks a write with what only the leader knows.
     #[inline]
-    pub(crate) fn admit(&self, context: &Context<'_>, op: &mut Op) -> Admission {
+    pub(crate) fn admit(&mut self, context: &Context<'_>, op: &mut Op) -> Admission {
         match (self, op) {
             (Self::Controller(_), Op::Control(command)) => controller::admit(context, command),
+            (Self::Redis(keys), op) if kv::commands::functions::changes_libraries(op) => {
+                let leases = &mut keys.sequencer.function_leases;
+                leases.admit_change(&context.shard, context.times.mono_us)
+            }
             (Self::Controller(_) | Self::Redis(_) | Self::Ordered | Self::Coordinator(_), _) => {
                 Admission::Now
             }
@@ -297,6 +301,16 @@ impl Model {
             ),
         };
         Ok(Served::Job(reading, JobKind::after(view)))
+    }
+
+    /// T2: a read-only script has met this expired key of a database.
+    pub(crate) fn remove_expired(
+        &mut self,
+        shard: &ShardState<'_>,
+        query: &Query,
+        key: (u8, Bytes),
+    ) -> Served {
+        (self.keys_mut()).map_or(Served::ELSEWHERE, |keys| keys.remove_expired(shard, query, key))
     }
 
     /// Finishes a read with the result of its `Reading`. The replica has led since the snapshot was taken, and has not

@@ -25,7 +25,9 @@ pub(crate) fn suits_follower(body: &ForwardBody) -> bool {
         // A batch may lock one of the slots after the read index was given, which only the leader would know (C15).
         Query::Run(run) if kv::has_several_slots(run) => false,
         Query::Run(run) | Query::RunIn(RunIn { run, .. }) => {
-            run.watched.is_empty() && kv::watches::asked(query).is_none()
+            run.watched.is_empty()
+                && kv::watches::asked(query).is_none()
+                && kv::scripts::scripted_read(query).is_none()
         }
         Query::Ordered(_) => !needs_quorum(query),
         _ => false,

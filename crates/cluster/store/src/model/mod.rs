@@ -54,8 +54,11 @@ pub use quorate_model_redis as kv;
 pub(crate) use reading::{Found, Reading};
 pub use redis::audience::Audience;
 pub use redis::blocked::{Blocked, BlockedStep, hold_timeout_ms, is_worth_repeating};
+pub use redis::code_cache::CodeCache;
+pub(crate) use redis::overlay::{Change, Executor, LogState, Overlaid};
 pub(crate) use redis::participant::prepared;
 pub(crate) use redis::pubsub::{Outbox, PubSub, WorkerState};
+pub(crate) use redis::script_reads::{AwaitedScript, ScriptRead, ScriptReadEnd};
 pub(crate) use redis::sequencer::Sequencer;
 pub(crate) use redis::summary::Summary;
 pub(crate) use requests::{

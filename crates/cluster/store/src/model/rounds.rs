@@ -1,5 +1,5 @@
 //! The work that the store hands to the driver (the server or the simulator), to run on a thread with a Lua
-//! interpreter: a shard's scripts, or a pass over a cross-shard batch.
+//! interpreter: a shard's scripts, a read-only script, or a pass over a cross-shard batch.
 //!
 //! Codes such as X3 name rules in `docs/internals/rules.md`.
 
@@ -11,15 +11,19 @@ use quorate_proto::Feature;
 use quorate_storage::ShardId;
 
 use super::coordinator::pass::{Pass, PassResult};
+use super::redis::overlay::Overlay;
 use super::redis::round;
+use super::redis::script_reads::{ScriptRead, ScriptReadEnd};
+use crate::pending::waiters::ReadPlace;
 
-/// The scripts of a shard, or a pass over a batch of transactions.
+/// The scripts of a shard, a read-only script, or a pass over a batch of transactions.
 #[derive(Debug)]
 pub struct Round(pub(crate) RoundOf);
 
 #[derive(Debug)]
 pub(crate) enum RoundOf {
-    Shard(Box<round::Round>),
+    Shard(Box<(round::Round, Overlay)>),
+    Read(Box<ScriptRead>, ReadPlace),
     Batch(Box<Pass>),
 }
 
@@ -29,17 +33,19 @@ pub struct Rounded(pub(crate) RoundEnd);
 
 #[derive(Debug)]
 pub(crate) enum RoundEnd {
-    Shard(round::Rounded),
+    Shard(Box<round::Rounded>),
+    Read(ScriptReadEnd),
     Batch(PassResult),
 }
 
 impl Rounded {
-    /// The shard whose round it was.
+    /// The shard that proposes the round's effects. A read has none.
     #[must_use]
-    pub fn shard(&self) -> ShardId {
+    pub fn shard(&self) -> Option<ShardId> {
         match &self.0 {
-            RoundEnd::Shard(rounded) => rounded.shard,
-            RoundEnd::Batch(passed) => passed.batch.coordinator,
+            RoundEnd::Shard(rounded) => Some(rounded.shard),
+            RoundEnd::Read(_) => None,
+            RoundEnd::Batch(passed) => Some(passed.batch.coordinator),
         }
     }
 }
@@ -53,16 +59,24 @@ impl Round {
     #[must_use]
     pub fn cluster_version(&self) -> u16 {
         match &self.0 {
-            RoundOf::Shard(round) => round.cluster_version,
+            RoundOf::Shard(round) => round.0.cluster_version,
+            RoundOf::Read(read, _) => read.cluster_version,
             RoundOf::Batch(pass) => pass.cluster_version,
         }
+    }
+
+    /// Whether this is a read-only script, for which no write waits.
+    #[must_use]
+    pub fn is_read(&self) -> bool {
+        matches!(self.0, RoundOf::Read(..))
     }
 
     /// The flag that is set when the running script must be stopped.
     #[must_use]
     pub fn is_killed(&self) -> Arc<AtomicBool> {
         match &self.0 {
-            RoundOf::Shard(round) => Arc::clone(&round.is_killed),
+            RoundOf::Shard(round) => Arc::clone(&round.0.is_killed),
+            RoundOf::Read(read, _) => Arc::clone(&read.is_killed),
             RoundOf::Batch(pass) => Arc::clone(&pass.signals.is_killed),
         }
     }
@@ -70,7 +84,8 @@ impl Round {
     /// Runs at least the first request, and others as long as there is time.
     pub fn run(self, runner: &mut dyn Runner) -> Rounded {
         Rounded(match self.0 {
-            RoundOf::Shard(round) => RoundEnd::Shard(round.run(runner)),
+            RoundOf::Shard(round) => RoundEnd::Shard(Box::new(round.0.run(round.1, runner))),
+            RoundOf::Read(read, place) => RoundEnd::Read(read.run(place, runner)),
             RoundOf::Batch(pass) => RoundEnd::Batch(pass.run(runner)),
         })
     }

@@ -8,6 +8,7 @@ use quorate_storage::engine::{Engine, EngineError};
 use quorate_storage::{ClusterId, Identity};
 
 use super::backup_views::BackupViews;
+use super::redis::code_cache::CodeCache;
 use super::redis::listings::Listings;
 use super::redis::long_replies::LongReplies;
 use super::redis::pubsub::{Outbox, PubSub};
@@ -21,6 +22,7 @@ pub(crate) struct Services {
     /// Keyspace hits, misses and the like. Writes are counted only at their leader, so that each counts once in the
     /// cluster.
     pub(crate) key_counts: KeyCounts,
+    pub(crate) code_cache: CodeCache,
     pub(super) long_replies: LongReplies,
     pub(super) listings: Listings,
     /// Shared by all workers, because a backup's next request may reach any worker of the node.
@@ -44,6 +46,7 @@ impl Services {
             // Numbers differ between workers: after a split, the request for a reply's next part may reach another one.
             long_replies: LongReplies::new(first_id.wrapping_add((worker as u64) << 48)),
             listings: Listings::new(),
+            code_cache: first.map(|first| first.code_cache.clone()).unwrap_or_default(),
             backup_views: match first {
                 Some(first) => first.backup_views.clone(),
                 None => Shared::new(BackupViews::new(identity.store, first_id)),

@@ -5,6 +5,7 @@ use quorate_proto::{Answer, CommandError, Op, Outcome};
 use quorate_raft::Index;
 
 use super::reading::Reading;
+use super::redis::script_reads::ScriptRead;
 use crate::pending::jobs::JobKind;
 use crate::pending::waiters::{PendingRead, QueuedWrite};
 
@@ -30,6 +31,8 @@ pub(crate) enum Served {
     Reading(Box<Reading>),
     /// The rows must be read by a job of this kind.
     Job(Box<Reading>, JobKind),
+    /// The read has a script, which a script thread must run.
+    Script(Box<ScriptRead>),
     /// The read concerns the sequencer's state, so `Sequencer::serve` answers it, possibly much later.
     ForSequencer,
 }

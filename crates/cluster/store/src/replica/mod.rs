@@ -38,6 +38,7 @@ pub(crate) mod apply_job;
 pub(crate) mod backlog;
 pub(crate) mod consensus;
 pub(crate) mod execute;
+mod execute_ahead;
 mod execute_each;
 pub(crate) mod fetched;
 mod idle;

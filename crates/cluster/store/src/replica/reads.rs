@@ -61,7 +61,7 @@ impl Replica {
         let is_confirmed = self.is_confirmed(host, times);
         // The earlier requests are writes up to the last index, and reads that wait for no more than that, or for a round.
         let after = if in_order {
-            self.last_taken()
+            self.last_write_before(query)
         } else {
             self.shown_by_followers()
         };
@@ -74,6 +74,19 @@ impl Replica {
         } else {
             ReadPolicy::LocalAfter(after)
         }
+    }
+
+    /// The last entry that a read must follow if it is in order. For a lock that is the last write of its slots (C2).
+    #[inline]
+    fn last_write_before(&self, query: &Query) -> Index {
+        if let Query::LockSlots(lock) = query
+            && let Some(sequencer) = self.model.sequencer()
+            && let Some(index) = sequencer.logged_write_of_slots(lock, &self.descriptor)
+        {
+            // Writes that Raft has refused never got their index.
+            return index.min(self.last_taken()).max(self.shown_by_followers());
+        }
+        self.last_taken()
     }
 
     /// Takes a read and follows its policy. Returns the read if it can be served now.

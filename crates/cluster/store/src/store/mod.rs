@@ -360,6 +360,7 @@ impl Store {
                             .question_ended(&mut store.host, times.mono_us, &reply.1)
                     })?;
                 }
+                Requester::CodeCache => self.services.code_cache.renewed(reply.0, &reply.1),
                 Requester::ControllerClient => self.take_controller_answer(times, reply)?,
             }
         }

@@ -22,7 +22,7 @@ use super::parts::Parts;
 use crate::api::{ClientOutcome, Refusal, RequestId};
 use crate::host::Host;
 use crate::model::rsm::CONTROLLER;
-use crate::model::{self, Found, Reading, Served};
+use crate::model::{self, AwaitedScript, Found, Reading, Round, RoundOf, ScriptRead, ScriptReadEnd, Served};
 use crate::pending::deadlines::LONG_JOB_US;
 use crate::pending::jobs::{Awaited, JobKind, Wake};
 use crate::pending::waiters::{FollowerRead, PendingRead, ReadGroup, ReadPlace, Waiter};
@@ -45,6 +45,8 @@ pub(super) struct ReadQueue {
     awaiting_write: BTreeSet<ReadPlace>,
     /// How many jobs the driver (the server or the simulator) has, including those whose read has timed out.
     jobs: BTreeMap<JobKind, usize>,
+    /// The same for read-only scripts.
+    scripts: usize,
     /// The number in the newest place.
     last_number: u64,
 }
@@ -75,6 +77,8 @@ pub(super) struct Leadership {
 enum State {
     /// A job reads the rows. If it is not a short one, the tick in which it began is kept.
     Job(Awaited<(Box<Reading>, Result<Found, EngineError>)>, Option<u64>),
+    /// A script thread runs the read's script.
+    Script(AwaitedScript),
     /// The read is served again once `index` is applied, or at `tick` if that comes first.
     AwaitsWrite { index: Index, tick: u64 },
     /// The read waits only for the reads before it.
@@ -118,7 +122,7 @@ impl ReadQueue {
     pub(super) fn submit(&mut self, parts: &mut Parts<'_>, times: Times, mut reader: Reader, served: Served) {
         let group = reader.group();
         let follows_job = reader.is_in_order() && self.first_of(group).is_some();
-        if !follows_job && !matches!(served, Served::Job(..)) {
+        if !follows_job && !matches!(served, Served::Job(..) | Served::Script(_)) {
             return self.proceed(parts, times, None, reader, served);
         }
         if let Reader::Leader(read, _) = &mut reader {
@@ -145,6 +149,9 @@ impl ReadQueue {
         let (place, reader, state) = match (served, place, reader, leader) {
             (Served::Job(reading, kind), Some(place), reader, _) => {
                 (place, reader, self.begin_job(host, place, reading, kind))
+            }
+            (Served::Script(script), Some(place), reader, _) => {
+                (place, reader, self.begin_script(host, place, script))
             }
             (served @ (Served::Done(_) | Served::ForSequencer), Some(place), reader, _) => {
                 (place, reader, State::Ready(served))
@@ -196,7 +203,7 @@ impl ReadQueue {
             (Served::ForSequencer | Served::After(..) | Served::AfterQueue(_), place, reader, _) => {
                 return self.proceed(parts, times, place, reader, Served::ELSEWHERE);
             }
-            (Served::Job(..), None, ..) | (Served::Reading(_), ..) => {
+            (Served::Job(..) | Served::Script(_), None, ..) | (Served::Reading(_), ..) => {
                 unreachable!("a reading is run before it comes here, and a job has a place")
             }
         };
@@ -228,6 +235,49 @@ impl ReadQueue {
             (reading, found)
         });
         State::Job(job, (kind != JobKind::Short).then(|| host.ticks()))
+    }
+
+    fn begin_script(&mut self, host: &mut Host, place: ReadPlace, script: Box<ScriptRead>) -> State {
+        if self.scripts >= JOBS_MAX {
+            return State::Ready(Served::ELSEWHERE);
+        }
+        self.scripts += 1;
+        let awaited = AwaitedScript::of(&script);
+        host.out.rounds.push(Round(RoundOf::Read(script, place)));
+        State::Script(awaited)
+    }
+
+    /// Takes the result of a read-only script.
+    pub(super) fn script_ended(
+        &mut self,
+        parts: &mut Parts<'_>,
+        times: Times,
+        ended: ScriptReadEnd,
+    ) -> Result<(), EngineError> {
+        self.scripts -= 1;
+        let place = ended.place;
+        // Otherwise the read has ended, or was served again.
+        if let Some((_, State::Script(awaited))) = self.reads.get(&place)
+            && awaited.is_for(&ended)
+            && let Some((reader, _)) = self.reads.remove(&place)
+        {
+            let served = match (ended.found, reader.leader(parts)) {
+                (Err(error), _) => parts.host.fail_read(error)?,
+                (Ok(None), _) => Served::Done(Outcome::LeavesSlot),
+                (Ok(Some(Found::Answer(answer, counts))), _) => {
+                    parts.host.counters.scripts += 1;
+                    (parts.services).answer_within(answer, counts, reader.bytes_max())
+                }
+                (Ok(Some(Found::Expired(database, key))), Some((at, read))) => {
+                    let (model, shard) = parts.shards[at].lend();
+                    model.remove_expired(&shard, &read.query, (database, key))
+                }
+                (Ok(Some(_)), _) => Served::ELSEWHERE,
+            };
+            self.proceed(parts, times, Some(place), reader, served);
+            self.answer_in_order(parts, times, place);
+        }
+        Ok(())
     }
 
     /// Takes the result of a read's job. A job that has run out of its budget is followed by one of the next larger kind.
@@ -472,7 +522,7 @@ impl Reader {
 fn answer_at_leader(parts: &mut Parts<'_>, shard: ShardId, read: PendingRead, outcome: Outcome) {
     match (outcome, read.request) {
         // The read goes back to its ordering queue at once, so that the next read of its connection finds it there.
-        (outcome @ (Outcome::TooLong(_) | Outcome::NotLeader { .. }), Some(routed)) => {
+        (outcome @ (Outcome::TooLong(_) | Outcome::NotLeader { .. } | Outcome::LeavesSlot), Some(routed)) => {
             parts.requests.attempt_ended_here(parts.host, *routed, outcome);
         }
         // The removal of an expired key may have published an event.

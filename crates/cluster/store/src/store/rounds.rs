@@ -10,18 +10,19 @@ use quorate_proto::Op;
 use super::Store;
 use crate::error::StoreError;
 use crate::membership::split_checker::propose_split;
-use crate::model::{self, Released, Round, RoundEnd, RoundOf, Rounded};
+use crate::model::{self, CodeCache, Released, Round, RoundEnd, RoundOf, Rounded};
 use crate::pending::waiters::QueuedWrite;
 use crate::replica::execute::ENTRY_BYTES_PER_ROW;
 use crate::time::Times;
 
 impl Store {
-    /// Takes all requests that a replica's sequencer lets go now.
-    pub(super) fn release_waiting(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
+    /// Takes all requests that a replica's sequencer lets go now. Returns whether scripts are next: see
+    /// [`Store::begin_round`].
+    pub(super) fn release_waiting(&mut self, times: Times, at: usize) -> Result<bool, StoreError> {
         let (host, replica) = (&mut self.host, &mut self.shards[at]);
         if !replica.serves() {
             replica.interrupt(host, replica.not_leader());
-            return Ok(());
+            return Ok(false);
         }
         replica
             .with_sequencer(host, |sequencer, shard, host| {
@@ -34,7 +35,7 @@ impl Store {
                 sequencer.release(shard, may_split)
             });
             match released.flatten() {
-                None => return Ok(()),
+                None => return Ok(false),
                 Some(Released::Read(read)) => self.lead_read(times, at, !read.is_wait_optional, read)?,
                 Some(Released::Write(queued)) => self.take_queued(times, at, queued)?,
                 Some(Released::Urgent(queued)) => {
@@ -46,24 +47,36 @@ impl Store {
                     let outcome = self.shards.stale_epoch(at, moved);
                     self.host.answer(queued.write.waiter, outcome);
                 }
-                Some(Released::Round) => return self.begin_round(times, at),
+                Some(Released::Round) => return Ok(true),
             }
         }
     }
 
-    fn begin_round(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
+    /// Begins a round. Called at the end of the replica's turn, when the writes before the scripts are in the log.
+    pub(super) fn begin_round(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
+        let replica = &mut self.shards[at];
+        let log = replica.raft.log();
+        // A read that was served in this turn may have taken a write.
+        if !replica.serves() || log.base().0.0 + log.len() != replica.last_taken().0 {
+            replica.mark_dirty(&mut self.host);
+            return Ok(());
+        }
+        let executor = replica.executor(&self.host);
         // The node that sent the request may have heard of the cluster's version switch before this one.
         self.host.note_version(Round::FEATURE.since())?;
         self.host.counters.script_rounds += 1;
-        let (number, version) = (self.host.counters.script_rounds, self.host.version.in_force());
+        let number = self.host.counters.script_rounds;
         let (mut parts, ..) = self.parts();
         let (model, context) = parts.lend(times, at);
         let sequencer = model
             .sequencer_mut()
             .expect("a sequencer has asked for the round");
-        let mut round = sequencer.begin_round(&context, number, version);
+        let (mut round, overlay) = sequencer.begin_round(&context, number, executor);
         round.large_bytes = ENTRY_BYTES_PER_ROW.saturating_mul(self.host.options.work_rows_max as usize);
-        self.host.out.rounds.push(Round(RoundOf::Shard(Box::new(round))));
+        self.host
+            .out
+            .rounds
+            .push(Round(RoundOf::Shard(Box::new((round, overlay)))));
         Ok(())
     }
 
@@ -80,6 +93,23 @@ impl Store {
         Ok(())
     }
 
+    /// The scripts and functions that this node has cached.
+    #[must_use]
+    pub fn code_cache(&self) -> &CodeCache {
+        &self.services.code_cache
+    }
+
+    pub(super) fn renew_cached_code(&mut self, times: Times) -> Result<(), StoreError> {
+        let host = &self.host;
+        if host.worker().is_first() && !host.is_stopping() {
+            let drift_max = host.options.leases.then_some(host.options.clock_drift_max);
+            for request in (self.code_cache()).tick(drift_max, host.version.in_force(), times.mono_us) {
+                self.client(times, request)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Takes the result of a round from [`Effects::rounds`](crate::Effects::rounds).
     ///
     /// # Errors
@@ -87,7 +117,12 @@ impl Store {
     /// As [`Store::handle`].
     pub fn round_ended(&mut self, times: Times, rounded: Rounded) -> Result<(), StoreError> {
         let mut rounded = match rounded.0 {
-            RoundEnd::Shard(rounded) => rounded,
+            RoundEnd::Shard(rounded) => *rounded,
+            RoundEnd::Read(ended) => {
+                let (mut parts, queue, _) = self.parts();
+                queue.script_ended(&mut parts, times, ended)?;
+                return self.run_queues(times);
+            }
             RoundEnd::Batch(mut passed) => {
                 passed
                     .panics
@@ -108,7 +143,7 @@ impl Store {
         let ended = replica.with_sequencer(&mut self.host, |sequencer, shard, _| {
             sequencer.round_ended(shard, rounded)
         });
-        let Some(mut proposals) = ended.transpose()?.flatten() else {
+        let Some((mut proposals, changes)) = ended.transpose()?.flatten() else {
             return Ok(());
         };
         self.services.key_counts += counts;
@@ -126,6 +161,10 @@ impl Store {
         if let Some((queued, entry)) = last {
             replica.take_encoded(&mut self.host, then, queued, entry);
         }
+        replica.propose_new(&mut self.host, times)?;
+        replica.with_sequencer(&mut self.host, |sequencer, shard, _| {
+            sequencer.round_proposed(shard, changes)
+        });
         replica.mark_dirty(&mut self.host);
         self.run_queues(times)
     }

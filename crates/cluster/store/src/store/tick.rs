@@ -86,6 +86,7 @@ impl Store {
         for request in asked_again.into_iter().chain(question).chain(collection) {
             self.client(times, request)?;
         }
+        self.renew_cached_code(times)?;
         for request in self.in_doubt.tick(&self.host, &self.shards) {
             self.client(times, request)?;
         }

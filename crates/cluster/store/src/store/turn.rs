@@ -41,9 +41,7 @@ impl Store {
         let turn = self.host.turn.take_list();
         for &at in &turn {
             let shard = self.shards[at].descriptor().shard;
-            if self.shards[at].may_release() {
-                self.release_waiting(times, at)?;
-            }
+            let are_scripts_next = self.shards[at].may_release() && self.release_waiting(times, at)?;
             self.shards[at].set_dirty(false);
             self.reset_log(times, at, &mut writes)?;
             self.shards[at].propose_new(&mut self.host, times)?;
@@ -52,6 +50,9 @@ impl Store {
             while !self.shards[at].is_installing() && self.shards[at].raft.has_ready() {
                 let ready = self.shards[at].raft.ready(&mut self.buffers);
                 self.take_ready(times, at, ready.map_err(StoreError::raft(shard))?, &mut writes)?;
+            }
+            if are_scripts_next {
+                self.begin_round(times, at)?;
             }
             self.to_apply.offer(&mut self.shards[at]);
             self.handle_role_change(times, at);

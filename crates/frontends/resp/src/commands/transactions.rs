@@ -14,6 +14,7 @@ pub(crate) mod watch;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use quorate_model_redis::commands::functions::Code;
 use quorate_model_redis::commands::functions::is_on_libraries;
 use quorate_model_redis::scripts::ScriptCall;
 use quorate_model_redis::{cross_shard, slot_of};
@@ -301,9 +302,12 @@ impl ClientSession {
     fn find_loaded_script(&mut self, spec: &CommandSpec, args: &Args) {
         if spec.name.starts_with("evalsha")
             && let Some(transaction) = &self.transaction
-            && let Some(text) = transaction.loaded.get(&args.get(1).to_ascii_lowercase()[..])
+            && let Some((digest, text)) = transaction
+                .loaded
+                .get_key_value(&args.get(1).to_ascii_lowercase()[..])
         {
-            self.executing.found_script = Some(Ok(Some(text.clone())));
+            let (digest, text) = (digest.clone(), text.clone());
+            self.executing.found_script = Some(Ok(Some(Code { digest, text })));
         }
     }
 

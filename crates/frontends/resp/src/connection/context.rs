@@ -9,7 +9,7 @@ use quorate_model_redis::KeyEvents;
 use quorate_proto::Feature;
 use quorate_random::scatter;
 use quorate_storage::{ClusterId, StoreId};
-use quorate_store::{ClientRequest, FastPath, RequestId, RouteMode, ShardRoute};
+use quorate_store::{ClientRequest, CodeCache, FastPath, RequestId, RouteMode, ShardRoute};
 
 use super::numbering::Numbering;
 use super::pipeline::PipelineOrder;
@@ -17,7 +17,6 @@ use crate::commands::client::pause::Pause;
 use crate::commands::cluster::leader_changes::Leaders;
 use crate::commands::cluster::sentinel::Sentinel;
 use crate::commands::diagnosis::Diagnosis;
-use crate::commands::scripts::text_cache::ScriptTexts;
 use crate::failure::{self, Failure, Handled, Text};
 use crate::system::System;
 use crate::wire::Limits;
@@ -92,8 +91,8 @@ pub struct NodeView {
     pub key_events: KeyEvents,
     /// Whether `MSET`, `DEL`, `UNLINK` and flushes over several slots go through the coordinator.
     pub is_atomic: bool,
-    /// The cache of script texts.
-    pub scripts: ScriptTexts,
+    /// The cache of scripts and functions.
+    pub scripts: CodeCache,
     /// The state behind the SENTINEL commands.
     pub sentinel: Arc<Sentinel>,
     /// Slow commands, hot keys and the like.

@@ -6,7 +6,8 @@
 //!
 //! The session's methods are in the modules that own the fields they work on.
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
+use quorate_model_redis::commands::functions::Code;
 use quorate_proto::Session;
 use quorate_store::{RequestId, RouteMode};
 
@@ -85,7 +86,7 @@ pub(crate) struct Executing {
     pub(crate) is_nested: bool,
     /// The result of fetching the command's script or functions from another shard: the script's text if it exists, or
     /// the error to reply with.
-    pub(crate) found_script: Option<Result<Option<Bytes>, Text>>,
+    pub(crate) found_script: Option<Result<Option<Code>, Text>>,
 }
 
 impl ClientSession {

@@ -8,6 +8,7 @@
 mod args;
 mod bits;
 mod blocking;
+pub mod cached_code;
 mod compare;
 mod connection;
 mod corrected;
@@ -57,7 +58,7 @@ pub(crate) use limits::is_too_long;
 pub use parts::{Part, part};
 pub use publish::{CHANNEL_BYTES_MAX, Receivers, count_receivers};
 pub use scripts::{BEGIN_STEP, FAIL, FIND_SCRIPT, FORGET_SCRIPTS, RUN_SCRIPT, SCRIPTS_EXIST};
-pub(crate) use scripts::{keep_script, use_script};
+pub(crate) use scripts::{keep_script, stored_script, use_script};
 pub(crate) use spec::commands;
 pub use spec::{Form, Parsed, Parser, Request, Spec, Words};
 pub use stream::{LAST_IDS, StreamRead, stream_read};

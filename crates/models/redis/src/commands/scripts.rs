@@ -104,6 +104,25 @@ pub(super) fn text_in(
     Ok(None)
 }
 
+/// Whether a script is stored.
+pub(super) fn is_stored(keys: &mut Keys<'_, '_>, digest: &[u8]) -> Result<bool, Stop> {
+    is_in(keys, &[LOADED, SEEN, SEEN_BEFORE], digest)
+}
+
+fn is_in(keys: &mut Keys<'_, '_>, hashes: &[&[u8]], digest: &[u8]) -> Result<bool, Stop> {
+    for hash in hashes {
+        if call(keys, "hexists", &[hash, digest])? == Some(Token::Int(1)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Looks up the source of a script.
+pub(crate) fn stored_script(keys: &mut Keys<'_, '_>, digest: &[u8]) -> Result<Option<Bytes>, Stop> {
+    text_in(keys, &[LOADED, SEEN, SEEN_BEFORE], digest)
+}
+
 /// Looks up the source of a script that is about to run, and marks it as recently used.
 pub(crate) fn use_script(keys: &mut Keys<'_, '_>, digest: &[u8]) -> Result<Option<Bytes>, Stop> {
     if let source @ Some(_) = text_in(keys, &[LOADED, SEEN], digest)? {
@@ -118,7 +137,7 @@ pub(crate) fn use_script(keys: &mut Keys<'_, '_>, digest: &[u8]) -> Result<Optio
 
 pub(crate) fn keep_script(keys: &mut Keys<'_, '_>, digest: &[u8], source: &[u8], is_loaded: bool) -> Done {
     let hashes: &[&[u8]] = if is_loaded { &[LOADED] } else { &[SEEN, LOADED] };
-    if text_in(keys, hashes, digest)?.is_some() {
+    if is_in(keys, hashes, digest)? {
         return Ok(());
     }
     if !is_loaded && call(keys, "hlen", &[SEEN])? == Some(Token::Int(SEEN_MAX)) {
@@ -133,15 +152,14 @@ pub(super) fn refuse(_: &mut Keys<'_, '_>, _: &Args<'_>, _: &mut ReplyWriter) ->
 }
 
 fn find_script(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
-    reply.bulk_or_nil(text_in(keys, &[LOADED, SEEN, SEEN_BEFORE], args.get(1)?)?.as_deref());
+    reply.bulk_or_nil(stored_script(keys, args.get(1)?)?.as_deref());
     Ok(())
 }
 
 fn exist(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     reply.array(args.len() - 1);
     for digest in args.from(1) {
-        let source = text_in(keys, &[LOADED, SEEN, SEEN_BEFORE], &digest.to_ascii_lowercase())?;
-        reply.int(source.is_some().into());
+        reply.int(is_stored(keys, &digest.to_ascii_lowercase())?.into());
     }
     Ok(())
 }

@@ -5,8 +5,9 @@ use std::sync::LazyLock;
 use super::corrected::{self, MARKS};
 use super::spec::{Command, Index, PipelineRole, Spec};
 use super::{
-    Function, bits, blocking, compare, connection, database, dump, functions, geo, hash, hyperloglog, key,
-    lcs, list, listing, memory, object, publish, scripts, set, sort, sorted_set, stream, string, unmarked,
+    Function, bits, blocking, cached_code, compare, connection, database, dump, functions, geo, hash,
+    hyperloglog, key, lcs, list, listing, memory, object, publish, scripts, set, sort, sorted_set, stream,
+    string, unmarked,
 };
 
 static FILES: &[&[Command<Function>]] = &[
@@ -32,6 +33,7 @@ static FILES: &[&[Command<Function>]] = &[
     object::COMMANDS,
     publish::COMMANDS,
     scripts::COMMANDS,
+    cached_code::COMMANDS,
     set::COMMANDS,
     sort::COMMANDS,
     sorted_set::combine::COMMANDS,

@@ -1,7 +1,7 @@
 //! How a script travels to its shard's leader: as one of the commands of a [`Run`].
 
 use bytes::Bytes;
-use quorate_proto::{Op, Run};
+use quorate_proto::{Op, Query, Run};
 
 use crate::commands::functions::{ADD_LIBRARIES, RUN_FUNCTION, is_on_libraries};
 use crate::commands::{BEGIN_STEP, RUN_SCRIPT};
@@ -107,13 +107,27 @@ pub(crate) fn strip(command: &mut [Bytes]) {
 #[must_use]
 #[inline]
 pub fn scripted(op: &Op) -> Option<(u8, &Run)> {
-    let is_script = |command: &Vec<Bytes>| {
-        command.first().is_some_and(|name| {
-            [RUN_SCRIPT, RUN_FUNCTION, ADD_LIBRARIES, BEGIN_STEP]
-                .iter()
-                .any(|inner| name == inner)
-        })
+    op.commands().filter(|(_, run)| has_script(run))
+}
+
+/// The database and the commands of a read that has a script among them.
+#[must_use]
+#[inline]
+pub fn scripted_read(query: &Query) -> Option<(u8, &Run)> {
+    let commands = match query {
+        Query::Run(run) => Some((0, run)),
+        Query::RunIn(run_in) => Some((run_in.database, &run_in.run)),
+        _ => None,
     };
-    op.commands()
-        .filter(|(_, run)| run.commands.iter().any(is_script))
+    commands.filter(|(_, run)| has_script(run))
+}
+
+#[inline]
+fn has_script(run: &Run) -> bool {
+    let mut names = run.commands.iter().filter_map(|command| command.first());
+    names.any(|name| {
+        [RUN_SCRIPT, RUN_FUNCTION, ADD_LIBRARIES, BEGIN_STEP]
+            .iter()
+            .any(|inner| name == inner)
+    })
 }

@@ -1,5 +1,6 @@
 //! Scripts, with effects replication: only a shard's leader runs a script ([`run`]), on a scratch
 //! transaction. The rows that it changed go into the log, and every replica applies those ([`apply`]).
+//! A read-only script can be served as a [`read`] instead.
 //!
 //! The caller provides the interpreter ([`Runner`]).
 
@@ -9,31 +10,34 @@ pub mod gathered;
 mod misses;
 mod scope;
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 
 use bytes::Bytes;
-use quorate_proto::{Feature, KeyEvents, Library, Publication, Ran, Reply, ReplyWriter, Run};
+use quorate_proto::{Answer, Feature, KeyEvents, Library, Publication, Ran, Reply, ReplyWriter, Run};
 use quorate_random::{mix, scatter};
-use quorate_storage::engine::EngineError;
+use quorate_storage::engine::{EngineError, View};
 
 use self::effects::{SizeLimit, UPKEEP_BYTES_MAX};
 use self::misses::MissedCommands;
 use crate::commands::{self, Receivers, functions};
 use crate::counts::KeyCounts;
 use crate::error::Stop;
-use crate::keys::Keys;
 use crate::keys::clocks::TransactionClock;
+use crate::keys::{Keys, Time};
 use crate::layout::{Databases, EntryTime, Generations, Spaces, malformed, without_space};
+use crate::query::Read;
 use crate::txn::Txn;
 
 pub(crate) use call::strip;
-pub use call::{ScriptCall, ScriptMode, scripted};
+pub use call::{ScriptCall, ScriptMode, scripted, scripted_read};
 pub use effects::{ENTRY_BYTES_MAX, apply};
 pub use scope::{FreeSlots, Scope};
 
 const TOO_MUCH: &[u8] =
     b"ERR what the script writes, publishes and replies has more than 64 MiB; it has changed nothing";
 const NO_SCRIPT: &[u8] = b"NOSCRIPT No matching script. Please use EVAL.";
+/// The error for a write in a script that may only read.
+pub const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
 
 /// An interpreter. Its errors are the texts of error replies.
 pub trait Runner {
@@ -63,6 +67,9 @@ pub trait Runner {
         source: &[u8],
         shard: &mut Shard<'_, '_>,
     ) -> Result<Reply, Vec<u8>>;
+
+    /// Says that the work before a round's first script is done, and does not count towards the limit on its time.
+    fn start_clock(&mut self) {}
 
     /// Whether there is time for another script before those that have run are proposed.
     fn has_time(&self) -> bool;
@@ -99,6 +106,14 @@ pub struct Shard<'t, 'v> {
     failure: Option<EngineError>,
     has_left: bool,
     missed: MissedCommands,
+    reading: Option<&'t Reading>,
+}
+
+/// The state of commands that are served as a read.
+#[derive(Default)]
+struct Reading {
+    /// The expired key that has ended the read, with its database.
+    expired: OnceCell<(u8, Bytes)>,
 }
 
 /// Where commands run, and the state that is carried from one command to the next.
@@ -110,7 +125,9 @@ pub(crate) struct Place<'c> {
     scope: Option<&'c Scope<'c>>,
     /// At the coordinator, the times of the shards.
     clock: Option<&'c TransactionClock<'c>>,
-    /// Whether a script has found that it needs the coordinator.
+    /// Set if the commands are served as a read.
+    reading: Option<&'c Reading>,
+    /// Whether a script has found that it needs the coordinator, or a read has met an expired key.
     is_left: bool,
     /// This field and the next are copied to and from [`Keys`] for each command.
     own_strings_from: u64,
@@ -127,6 +144,7 @@ impl<'c> Place<'c> {
             database,
             scope,
             clock,
+            reading: None,
             is_left: false,
             own_strings_from: u64::MAX,
             upkeep_left: UPKEEP_BYTES_MAX,
@@ -145,13 +163,20 @@ impl Shard<'_, '_> {
     }
 
     fn run(&mut self, mut args: Vec<Bytes>) -> Option<Reply> {
+        if self.reading.is_some()
+            && commands::find(commands::unmarked(args.first()?)).is_some_and(|spec| spec.writes)
+        {
+            return Some(Reply::of(|reply| reply.error(READ_ONLY.as_bytes())));
+        }
         commands::count_receivers(&mut args, self.setting.receivers);
         let (mut reply, before) = (ReplyWriter::default(), self.keys.publications.len());
-        self.failure = self
-            .missed
-            .run(&mut self.keys, &args, &mut reply)
-            .err()
-            .map(engine_error);
+        let done = self.missed.run(&mut self.keys, &args, &mut reply);
+        if let (Err(Stop::Expired(key)), Some(reading)) = (&done, self.reading) {
+            reading.expired.get_or_init(|| (self.keys.database, key.clone()));
+            self.has_left = true;
+            return None;
+        }
+        self.failure = done.err().map(engine_error);
         self.published_bytes += published_bytes(&self.keys.publications[before..]);
         self.is_too_much |=
             !self
@@ -265,6 +290,34 @@ pub fn run(
         publications,
         reply,
     }))
+}
+
+/// Like [`run`], for commands that only read. They cannot remove an expired key, so they end if they meet one.
+///
+/// # Errors
+///
+/// As [`run`].
+pub fn read(
+    view: &dyn View,
+    setting: Setting<'_>,
+    (database, slot, free): (u8, u16, &FreeSlots),
+    run: &Run,
+    runner: &mut dyn Runner,
+) -> Result<Option<Read>, EngineError> {
+    let (reading, scope) = (Reading::default(), Scope::new(slot, run, free));
+    let mut place = Place {
+        reading: Some(&reading),
+        ..Place::new(database, Some(&scope), None)
+    };
+    let watched = (database, &run.watched[..]);
+    let ran = run_on(&mut Txn::new(view), setting, &mut place, watched, run, runner)?;
+    let reply = match (reading.expired.get().cloned(), ran) {
+        (Some((database, key)), _) => return Ok(Some(Read::ExpiredByWall { database, key })),
+        (None, Some((reply, _))) => reply,
+        (None, None) if place.is_left => return Ok(None),
+        (None, None) => nothing(slot, TOO_MUCH).reply,
+    };
+    Ok(Some(Read::Answer(Answer::Reply(reply))))
 }
 
 /// Runs commands if the verdicts on their watched keys allow it. `None` if they exceed the size limit or need
@@ -433,6 +486,9 @@ fn step<T>(
         &mut generations,
         seed,
     );
+    if place.reading.is_some() {
+        keys.time = Time::Read(setting.time.read());
+    }
     keys.key_events = setting.key_events;
     keys.own_strings_from = place.own_strings_from;
     keys.upkeep_left = place.upkeep_left;
@@ -452,6 +508,7 @@ fn step<T>(
         failure: None,
         has_left: false,
         missed: MissedCommands::default(),
+        reading: place.reading,
     };
     let done = work(&mut shard).map_err(engine_error)?;
     shard.failure.take().map_or(Ok(()), Err)?;
@@ -492,6 +549,9 @@ fn script(
     has_texts: bool,
     runner: &mut dyn Runner,
 ) -> Result<Result<Reply, Vec<u8>>, Stop> {
+    // A read stores no text, and runs the code by which its node has found it to be read-only.
+    let is_read = shard.reading.is_some();
+    let has_texts = has_texts && !(is_read && call.source.is_some());
     if let Some(function) = call.function {
         let code = match call.source {
             _ if has_texts => functions::code_of_function(&mut shard.keys, function)?,
@@ -509,6 +569,7 @@ fn script(
     }
     let source = match call.source {
         Some(source) => Some(source.clone()),
+        None if has_texts && is_read => commands::stored_script(&mut shard.keys, call.digest)?,
         None if has_texts => commands::use_script(&mut shard.keys, call.digest)?,
         None => None,
     };

@@ -90,7 +90,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "a large entry of a round is proposed only for its own script",
         file: "crates/cluster/store/src/model/redis/rounds.rs",
-        original: "`effects.len() <= round.writes.len()`",
+        original: "last: rounded.last.filter(|_| `is_whole`)",
         replacement: "true",
     },
     Mutant {

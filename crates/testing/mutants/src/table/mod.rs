@@ -25,6 +25,7 @@ mod placement;
 mod queues;
 mod read_jobs;
 mod recovery;
+mod scripts;
 mod sentinel;
 mod shards;
 mod sleep;
@@ -134,6 +135,7 @@ pub fn mutants() -> Vec<Mutant> {
         sleep::MUTANTS,
         zones::MUTANTS,
         links::MUTANTS,
+        scripts::MUTANTS,
         sentinel::MUTANTS,
     ]
     .concat()

@@ -6,12 +6,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "scripts",
         name: "script-on-an-old-view",
-        breaks: "X1: a round begins while entries before it are not applied",
+        breaks: "X1: a round does not see the unapplied entries before it",
         suite: "queues",
         check: "a process stops only for what its disks do",
-        file: "crates/cluster/store/src/model/redis/rounds.rs",
-        original: "= `shard.applied.index == shard.last_taken()` &&",
-        replacement: "true",
+        file: "crates/cluster/store/src/model/redis/overlay.rs",
+        original: "match `self.rows.get(key)` {",
+        replacement: "self.rows.get(key).filter(|_| false)",
     },
     Mutant {
         area: "scripts",
@@ -100,8 +100,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/model/redis/round.rs",
-        original: "`sessions::record(&mut txn, space, &mut totals, place, write, address, &answer);`",
-        replacement: "drop((place, write, answer));",
+        original: "`session.add(txn, space, totals, &write, kv::address_of_op(op), &answer);`",
+        replacement: "drop((session, write, answer));",
     },
     Mutant {
         area: "scripts",

@@ -183,6 +183,7 @@ impl Sessions {
         let store = driver.store();
         if self.routes_version.replace(store.routes_version()) != Some(store.routes_version()) {
             (view.routes, view.regions) = (store.routes(), store.unsplittable_routes());
+            view.scripts = store.code_cache().clone();
         }
         (view.cluster_version, view.is_atomic) = (store.version(), store.is_atomic());
         view.config = open.limits;

@@ -102,6 +102,12 @@ impl Draw {
         (0..3).flat_map(pair).collect()
     }
 
+    /// A script that only reads, and may declare too few of its keys.
+    pub(super) fn read_only_script(&mut self) -> Command {
+        let count = self.rng.range(1, 3);
+        Command::Script(self.key(0..4), (0..count).map(|_| self.read()).collect())
+    }
+
     pub(super) fn any(&mut self) -> Command {
         match self.rng.below(24) {
             0..3 => self.read(),

@@ -79,9 +79,12 @@ pub(super) async fn reader(harness: Harness) -> Result<(), Violation> {
         })
         .await
     {
-        client
-            .pipeline(harness.set(), &[harness.draw(Draw::read)])
-            .await?;
+        let read = if harness.one_in(4) {
+            Draw::read_only_script
+        } else {
+            Draw::read
+        };
+        client.pipeline(harness.set(), &[harness.draw(read)]).await?;
     }
     Ok(())
 }

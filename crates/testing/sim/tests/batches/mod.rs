@@ -36,6 +36,8 @@ mod panics;
 mod passes;
 mod progress;
 mod quiet;
+mod script_reads;
+mod script_rounds;
 mod shared_entries;
 mod stage;
 mod trips;
@@ -50,6 +52,8 @@ pub(crate) fn all() -> Vec<fn(u64) -> Played> {
         messages::SCENES,
         links::SCENES,
         panics::SCENES,
+        script_reads::SCENES,
+        script_rounds::SCENES,
         shared_entries::SCENES,
         clocks::SCENES,
         passes::SCENES,

@@ -42,6 +42,16 @@ fn stage_of(setup: Setup, seed: u64) -> Result<Stage, Violation> {
     stage.check(A, "raw get k", "nil")?;
     stage.check(A, "txn get 1 k", "nil")?;
     stage.pass(1000)?;
+    // Once a function has been called, a change of libraries waits for the leases on it to run out. So this comes first.
+    for node in 0..stage.world.node_count() {
+        let connection = stage.world.connect(node).unwrap();
+        run_without_ticks(
+            &mut stage,
+            node,
+            connection,
+            &[format!("function load replace {LIBRARY}")],
+        )?;
+    }
     Ok(stage)
 }
 
@@ -58,7 +68,6 @@ fn script(
     };
     let values = [
         ("@", prefix),
-        ("$library", LIBRARY.to_owned()),
         ("$session", stage.ask(A, "once open")?),
         ("$start", stage.ask(A, "txn timestamp")?),
         ("$commit", stage.ask(A, "txn timestamp")?),

@@ -3,7 +3,7 @@
 //! Codes such as T2 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::panics::contain;
-use quorate_model_redis::scripts::ScriptCall;
+use quorate_model_redis::scripts::scripted_read;
 use quorate_model_redis::{self as kv, KeyCounts, Read, ReadTime, watches};
 use quorate_proto::{Answer, Query, RunIn};
 use quorate_storage::engine::View;
@@ -60,8 +60,7 @@ impl Services {
         let (Query::Run(run) | Query::RunIn(RunIn { run, .. })) = query else {
             return None;
         };
-        let needs_leader = watches::asked(query).is_some()
-            || run.commands.iter().any(|words| ScriptCall::of(words).is_some());
+        let needs_leader = watches::asked(query).is_some() || scripted_read(query).is_some();
         if needs_leader || run.keys.iter().any(|key| key.len() > kv::KEY_BYTES_MAX) {
             return None;
         }

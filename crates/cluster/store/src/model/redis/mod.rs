@@ -12,6 +12,9 @@
 //! | `queue` | the requests that wait for scripts (rules X) |
 //! | `written_keys` | which keys have a write under way, for reads that must follow it (R8) |
 //! | `rounds`, `round` | running scripts |
+//! | `overlay` | the rows of unapplied entries, which scripts see |
+//! | `script_reads` | read-only scripts |
+//! | `code_cache`, `function_leases` | a node's cache of scripts and functions, and what keeps it current |
 //! | `waits`, `waking`, `dry_run`, `reservations` | blocked clients, at the leader (rules W) |
 //! | `blocked` | a blocked client, at its own node |
 //! | `watching` | WATCH (rules V) |
@@ -26,14 +29,17 @@
 mod apply;
 pub(super) mod audience;
 pub(super) mod blocked;
+pub(super) mod code_cache;
 mod conversion;
 mod counting;
 mod dry_run;
 mod expiry;
+mod function_leases;
 mod idle;
 mod key_reads;
 pub(super) mod listings;
 pub(super) mod long_replies;
+pub(super) mod overlay;
 mod pace;
 pub(super) mod participant;
 pub(super) mod pubsub;
@@ -42,6 +48,7 @@ mod reads;
 mod reservations;
 pub(super) mod round;
 mod rounds;
+pub(super) mod script_reads;
 pub(super) mod sequencer;
 pub(super) mod size_scan;
 pub(super) mod summary;

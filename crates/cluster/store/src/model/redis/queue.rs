@@ -1,7 +1,7 @@
 //! The sequencer's main queue: the scripts that run or are next, and the requests after them (rules X).
 //!
-//! A script must see the state after all entries before its own. So nothing is proposed between the moment at which its
-//! snapshot is taken and its entry. A transaction with a WATCH waits here too, until its watches can be checked (V2).
+//! A script must see the state after all entries before its own. So nothing is proposed between the beginning of its round
+//! and its entry. A transaction with a WATCH waits here too, until its watches can be checked (V2).
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 
@@ -22,7 +22,7 @@ use crate::time::Times;
 #[derive(Debug)]
 pub(crate) struct Running {
     pub(super) number: u64,
-    /// The end of the log when the round's snapshot was taken.
+    /// The end of the log when the round began.
     pub(super) log_end: (Term, Index),
     pub(super) began: Times,
     pub(super) is_killed: Arc<AtomicBool>,

@@ -10,12 +10,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_model_common::panics::contain;
 use quorate_model_redis::{self as kv, KeyCounts, Read, ReadTime, watches};
-use quorate_proto::{Answer, BackupQuery, OptimisticRead, Query, ScanPosition};
+use quorate_proto::{Answer, BackupQuery, OptimisticRead, Query, Run, ScanPosition};
 use quorate_request::Address;
 use quorate_storage::ShardId;
 use quorate_storage::engine::{EngineError, View};
 
 use super::Redis;
+use super::script_reads::ScriptRead;
 use super::watching::origin_of;
 use crate::model::backup_views::Place;
 use crate::model::context::{Context, ShardState};
@@ -81,6 +82,14 @@ impl Redis {
                 return Ok(Served::AfterQueue(None));
             }
             Query::Run(_) | Query::RunIn(_) => {
+                if let Some(commands) = kv::scripts::scripted_read(&read.query) {
+                    return Ok(self.serve_script(context, time, &read.query, commands));
+                }
+                if kv::commands::cached_code::asks_for_lease(&read.query)
+                    && let Err(served) = self.sequencer.function_leases.grant(shard, read, now_us)
+                {
+                    return Ok(served);
+                }
                 if let Some(part) = contain(|| kv::part(view, spaces, time, &read.query, None))? {
                     let first = (part, || -> Snapshot { engine.snapshot() });
                     let replies = &mut context.services.long_replies;
@@ -185,6 +194,37 @@ impl Redis {
         })
     }
 
+    /// X6: prepares a read for a script thread.
+    #[inline(never)]
+    fn serve_script(
+        &mut self,
+        context: &Context<'_>,
+        time: ReadTime,
+        query: &Query,
+        (database, run): (u8, &Run),
+    ) -> Served {
+        // The script could combine the state before a batch with later writes to other slots.
+        if self
+            .sequencer
+            .locks
+            .is_ahead_of(query, context.shard.applied.index)
+        {
+            return Served::AfterQueue(None);
+        }
+        Served::Script(Box::new(ScriptRead {
+            view: context.engine.snapshot(),
+            spaces: context.shard.descriptor.spaces(),
+            time,
+            database,
+            slot: kv::slot_of_query(query).unwrap_or_default(),
+            free_slots: (self.sequencer.locks).free_slots(&context.shard, context.cluster_version),
+            run: run.clone(),
+            audience: Arc::clone(context.services.pubsub.audience()),
+            cluster_version: context.cluster_version,
+            is_killed: self.sequencer.script_reads.begin(context.times.mono_us),
+        }))
+    }
+
     #[inline(never)]
     fn serve_optimistic_read(
         &mut self,
@@ -209,7 +249,12 @@ impl Redis {
     /// T2: the key has expired by the wall clock and still exists. It is removed through the log, so that no later read can
     /// see it again, whatever clock it goes by. One proposal serves all reads of the key.
     #[cold]
-    fn remove_expired(&mut self, shard: &ShardState<'_>, query: &Query, expired: (u8, Bytes)) -> Served {
+    pub(in crate::model) fn remove_expired(
+        &mut self,
+        shard: &ShardState<'_>,
+        query: &Query,
+        expired: (u8, Bytes),
+    ) -> Served {
         let applied = shard.applied.index;
         // X2, C1: a script or a batch may have found the key alive.
         if self.sequencer.queue.running.is_some() || self.sequencer.locks.is_ahead_of(query, applied) {

@@ -1,4 +1,5 @@
-//! Executes a *round*: a shard's waiting scripts and the writes between them, in order, on one snapshot.
+//! Executes a *round*: a shard's waiting scripts and the writes between them, in order, on the state at the end
+//! of the leader's log. That is a snapshot of the applied state with an `overlay` for the later entries.
 //!
 //! The driver (the server or the simulator) runs it on a script thread. It changes nothing, and only returns each
 //! script's effects, which the leader then proposes: see `rounds`.
@@ -6,18 +7,22 @@
 //! Codes such as O4 name rules in `docs/internals/rules.md`.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry::{Occupied, Vacant};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use quorate_model_common::sessions::{self, Standing};
+use quorate_model_common::sessions::OpenSession;
 use quorate_model_common::{Spaces, Txn, panics};
 use quorate_model_redis::scripts::{self, FreeSlots, Runner, Setting};
 use quorate_model_redis::{self as kv, EntryTime, Generations, KeyCounts};
 use quorate_proto::{Answer, Command, KeyEvents, Op, Ran, SessionTotals, SessionWrite};
+use quorate_raft::{Entry, Index};
 use quorate_storage::ShardId;
 use quorate_storage::engine::{EngineError, Snapshot};
 
 use super::audience::Audience;
+use super::overlay::{Change, Executor, Overlay};
 use crate::model::verdicts::Encoded;
 
 /// A round ends after the write that brings its changes, messages and replies above this size.
@@ -28,9 +33,13 @@ pub(crate) struct Round {
     pub(crate) shard: ShardId,
     /// Unique among the rounds of this process.
     pub(super) number: u64,
+    /// The state in which the entries up to `applied` are applied.
     pub(super) view: Snapshot,
+    pub(super) applied: Index,
+    /// The entries after those of the overlay, up to the end of the log.
+    pub(super) entries: Vec<Entry>,
+    pub(super) executor: Executor,
     pub(super) spaces: Spaces,
-    pub(super) sessions: SessionTotals,
     pub(super) time: EntryTime,
     pub(super) key_events: KeyEvents,
     pub(crate) cluster_version: u16,
@@ -48,8 +57,13 @@ pub(crate) struct Round {
 pub(crate) struct Rounded {
     pub(crate) shard: ShardId,
     pub(super) number: u64,
+    /// The overlay for the log before the round's writes. It ends earlier if those entries could not be executed in
+    /// advance, and then no write has run.
+    pub(super) overlay: Overlay,
     /// One item for each write that ran: its effects if it has a script.
     pub(super) effects: Result<Vec<Option<Ran>>, EngineError>,
+    /// What these writes change, and the totals of the session table after them. `None` if that is too large to keep.
+    pub(super) written: Option<(Vec<Change>, SessionTotals)>,
     /// The encoded entry for the last of these writes, if it is large.
     pub(super) last: Option<Encoded>,
     /// Whether the next write has a script that leaves its slot, and so needs the coordinator.
@@ -60,10 +74,25 @@ pub(crate) struct Rounded {
 }
 
 impl Round {
-    /// Runs at least the first write, and others as long as there is time.
-    pub(crate) fn run(self, runner: &mut dyn Runner) -> Rounded {
-        let (counts, mut next_leaves, mut panic) = (RefCell::default(), false, None);
-        let mut effects = self.effects(runner, &counts, &mut next_leaves, &mut panic);
+    /// Runs at least the first write, and others as long as there is time. Runs none if `overlay` cannot be advanced to the
+    /// end of the log.
+    pub(crate) fn run(self, mut overlay: Overlay, runner: &mut dyn Runner) -> Rounded {
+        let (counts, mut next_leaves, mut panic, mut written) = (RefCell::default(), false, None, None);
+        let mut effects = self.advance(&mut overlay).and_then(|has_all| {
+            if !has_all {
+                return Ok(Vec::new());
+            }
+            let mut totals = overlay.state.sessions;
+            let view = overlay.over(&*self.view, self.applied);
+            let mut txn = Txn::new(&view);
+            runner.start_clock();
+            let state = (&mut txn, &mut totals);
+            let effects = self.effects(state, runner, &counts, &mut next_leaves, &mut panic)?;
+            if panic.is_none() && txn.bytes() <= 2 * CHANGED_BYTES_MAX {
+                written = Some((txn.into_batch().changes, totals));
+            }
+            Ok(effects)
+        });
         let last = effects
             .as_mut()
             .ok()
@@ -71,12 +100,26 @@ impl Round {
         Rounded {
             shard: self.shard,
             number: self.number,
+            overlay,
             effects,
+            written,
             last,
             next_leaves,
             counts: counts.take(),
             panic,
         }
+    }
+
+    /// X1: adds the entries that the overlay lacks. Returns false if they cannot be executed in advance.
+    fn advance(&self, overlay: &mut Overlay) -> Result<bool, EngineError> {
+        if self.entries.is_empty() {
+            return Ok(true);
+        }
+        let state = overlay.state;
+        let executed = (self.executor)(overlay.over(&*self.view, self.applied), state, &self.entries)?;
+        Ok(executed
+            .map(|(state, changes)| overlay.advance(state, changes))
+            .is_some())
     }
 
     /// Encodes large effects here, to spare the reactor. Only the last ones can be far above [`CHANGED_BYTES_MAX`].
@@ -101,6 +144,7 @@ impl Round {
     /// Each write is applied to a transaction as its entry will be, so that the next one sees it.
     fn effects(
         &self,
+        (txn, totals): (&mut Txn<'_>, &mut SessionTotals),
         runner: &mut dyn Runner,
         counts: &RefCell<KeyCounts>,
         next_leaves: &mut bool,
@@ -114,43 +158,50 @@ impl Round {
             receivers: &|channel, is_sharded| self.audience.receivers(channel, is_sharded),
             counts,
         };
-        let (mut txn, mut totals, space) = (Txn::new(&*self.view), self.sessions, self.spaces.sessions);
+        let (space, mut sessions) = (self.spaces.sessions, BTreeMap::new());
         let (mut effects, mut sent_bytes) = (Vec::new(), 0);
-        for (op, session) in &self.writes {
-            // V2: the write's watches were checked against the snapshot. If this round may have broken one, it waits
-            // for the next.
-            if kv::watches::may_break(&txn, self.spaces, op)? {
+        for (op, identity) in &self.writes {
+            // V2: the write's watches were checked when the round began. If the round may have broken one, the write
+            // waits for the next.
+            if kv::watches::may_break(txn, self.spaces, op)? {
                 break;
             }
             let slot = kv::slot_of_op(op).unwrap_or_default();
-            let standing = session.as_ref().map(|write| {
-                sessions::standing(|key| txn.get(key), space, &totals, self.time.shard_ms, write, op)
-            });
-            let standing = standing.transpose()?;
-            if matches!(standing, Some(Standing::Settled(_))) {
+            let get = |key: &[u8]| txn.get(key);
+            let session = match identity.map(|write| (write, sessions.entry(write.session.client))) {
+                Some((write, Occupied(open))) => Some((write, open.into_mut())),
+                Some((write, Vacant(new))) => Some((
+                    write,
+                    new.insert(OpenSession::load(get, space, write.session.client)?),
+                )),
+                None => None,
+            };
+            if let Some((write, session)) = &session
+                && session
+                    .outcome(get, space, totals, self.time.shard_ms, write, op)?
+                    .is_some()
+            {
                 // A duplicate. When its entry is applied, the exactly-once session table supplies the original outcome.
                 let repeat = |_| scripts::nothing(slot, b"ERR the script has run before");
                 effects.push(scripts::scripted(op).map(repeat));
                 continue;
             }
-            let (ran, answer) =
-                match panics::contain(|| self.run_write(&mut txn, setting, (op, slot), runner)) {
-                    Ok(Some(done)) => done,
-                    Ok(None) => {
-                        *next_leaves = true;
-                        break;
-                    }
-                    // O4: `txn` may contain part of the failed write, so the later writes wait for the next round.
-                    Err(error) if panics::is_panic(&error) => {
-                        effects.push(Some(scripts::nothing(slot, panics::REPLY.as_bytes())));
-                        *panic = Some(error);
-                        break;
-                    }
-                    Err(error) => return Err(error),
-                };
-            if let (Some(write), Some(Standing::New(place))) = (session, standing) {
-                let address = kv::address_of_op(op);
-                sessions::record(&mut txn, space, &mut totals, place, write, address, &answer);
+            let (ran, answer) = match panics::contain(|| self.run_write(txn, setting, (op, slot), runner)) {
+                Ok(Some(done)) => done,
+                Ok(None) => {
+                    *next_leaves = true;
+                    break;
+                }
+                // O4: `txn` may contain part of the failed write, so the later writes wait for the next round.
+                Err(error) if panics::is_panic(&error) => {
+                    effects.push(Some(scripts::nothing(slot, panics::REPLY.as_bytes())));
+                    *panic = Some(error);
+                    break;
+                }
+                Err(error) => return Err(error),
+            };
+            if let Some((write, session)) = session {
+                session.add(txn, space, totals, &write, kv::address_of_op(op), &answer);
             }
             sent_bytes += ran
                 .iter()
@@ -163,6 +214,9 @@ impl Round {
             if is_full || !runner.has_time() || self.is_killed.load(Ordering::Relaxed) {
                 break;
             }
+        }
+        for session in sessions.into_values() {
+            session.close(txn, space, totals);
         }
         Ok(effects)
     }

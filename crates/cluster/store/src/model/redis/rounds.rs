@@ -1,11 +1,14 @@
 //! Schedules a shard's Lua scripts, and turns their results into proposals (rules X).
 //!
 //! Scripts run only at the leader, and the log gets their effects (effects replication), so followers never run Lua. To
-//! be atomic, a script must see exactly the state that precedes its entry. So the leader waits until its whole log is
-//! applied, takes a snapshot, and proposes nothing else while the script runs on another thread.
+//! be atomic, a script must see exactly the state that precedes its entry. So it runs on the applied state with an
+//! `overlay` for the rest of the leader's log, and the leader proposes nothing else while it runs on another thread.
 //!
-//! To share that cost, all waiting scripts and the writes between them run together, as a *round* (see `round`). If the
-//! term or the log has changed when a round ends, its results are discarded and the scripts run again.
+//! A script may thus read rows that are not committed yet. That is safe because its own entry follows theirs in the same
+//! term, and so cannot be committed without them. Its reply is part of that entry, even if it has written nothing.
+//!
+//! All waiting scripts and the writes between them run together, as a *round* (see `round`). If the term or the log has
+//! changed when a round ends, its results are discarded and the scripts run again.
 //!
 //! Codes such as X1 name rules in `docs/internals/rules.md`.
 
@@ -14,9 +17,11 @@ use std::sync::atomic::Ordering;
 
 use quorate_model_redis as kv;
 use quorate_model_redis::scripts::scripted;
-use quorate_proto::{Answer, Op, Outcome};
+use quorate_proto::{Answer, Op, Outcome, SessionTotals};
+use quorate_raft::Index;
 use quorate_storage::engine::EngineError;
 
+use super::overlay::{Change, Executor, LogState, Overlay};
 use super::queue::Running;
 use super::round::{Round, Rounded};
 use super::sequencer::Sequencer;
@@ -24,13 +29,25 @@ use crate::model::context::{Context, ShardState};
 use crate::model::verdicts::{Proposals, Released};
 use crate::pending::search::Searcher;
 use crate::pending::waiters::QueuedWrite;
+use crate::records::descriptor::Applied;
 use crate::time::Times;
 
 /// The most writes of a round.
 const WRITES_MAX: usize = 1024;
 
-/// SCRIPT KILL spares a round younger than this, so that it does not hit other clients' quick scripts.
+/// The most entries that a round executes in advance. If the overlay lacks more, the round waits until some are applied.
+const ENTRIES_MAX: u64 = 16_384;
+
+/// SCRIPT KILL spares a script younger than this, so that it does not hit other clients' quick scripts.
 const KILLED_FROM_US: u64 = 100_000;
+
+/// What the sequencer notes of a round once the index of its entries is known.
+pub(crate) struct RoundChanges {
+    /// The writes with scripts, as their clients have sent them.
+    scripts: Vec<Op>,
+    /// See [`Rounded::written`].
+    written: Option<(Vec<Change>, SessionTotals)>,
+}
 
 /// Whether a write concerns nothing but keys, so that a round can apply it in advance. Any other ends the round.
 fn fits_round(op: &Op) -> bool {
@@ -72,14 +89,11 @@ impl Sequencer {
         }
         let is_here = belongs_to(shard, &first.op);
         let has_script = scripted(&first.op).is_some();
-        if is_here && has_script {
-            // X1: the view must have all entries before those of the round.
-            let is_ready =
-                shard.applied.index == shard.last_taken() && shard.raft.transferring_to().is_none();
-            return is_ready.then_some(Released::Round);
-        }
         if !self.can_check_watches(shard, &first.op) {
             return None;
+        }
+        if is_here && has_script {
+            return self.may_begin_round(shard).then_some(Released::Round);
         }
         let mut queued = self.queue.writes.pop_front()?;
         if has_script {
@@ -89,11 +103,52 @@ impl Sequencer {
         Some(self.release_write(shard, queued))
     }
 
-    /// Returns the work for the driver (the server or the simulator), after [`Released::Round`]. No other round of this
-    /// process may have the `number`.
-    pub(crate) fn begin_round(&mut self, context: &Context<'_>, number: u64, cluster_version: u16) -> Round {
+    /// Whether a round can be shown the state after the whole log (X1).
+    fn may_begin_round(&self, shard: &ShardState<'_>) -> bool {
+        let (applied, last) = (shard.applied, shard.last_taken());
+        let known = (self.overlay.as_ref()).map_or(applied.index, |overlay| overlay.state.last.index);
+        // Of the entries of earlier terms the sequencer does not know whether an overlay can hold them.
+        let can_execute = applied.term == shard.raft.term()
+            && applied.index >= self.rounds_await
+            && last.0.saturating_sub(known.max(applied.index).0) <= ENTRIES_MAX;
+        (applied.index == last || can_execute) && shard.raft.transferring_to().is_none()
+    }
+
+    /// Drops the overlay once all its entries are applied. From then on it could hide newer rows.
+    pub(super) fn drop_applied_overlay(&mut self, applied: Index) {
+        self.overlay
+            .take_if(|overlay| overlay.state.last.index <= applied);
+    }
+
+    /// Returns the work for the driver (the server or the simulator), after [`Released::Round`] and once all writes before
+    /// it are in the log. No other round of this process may have the `number`.
+    pub(crate) fn begin_round(
+        &mut self,
+        context: &Context<'_>,
+        number: u64,
+        executor: Executor,
+    ) -> (Round, Overlay) {
         let (shard, times, pubsub) = (&context.shard, context.times, &context.services.pubsub);
-        let fits = |queued: &&QueuedWrite| fits_round(&queued.op) && belongs_to(shard, &queued.op);
+        self.drop_applied_overlay(shard.applied.index);
+        let overlay = self.overlay.take().unwrap_or_else(|| {
+            Overlay::new(LogState {
+                last: *shard.applied,
+                sessions: *shard.sessions,
+            })
+        });
+        let (known, log) = (overlay.state.last.index, shard.raft.log().iter().rev());
+        let mut entries = Vec::from_iter(log.take_while(|entry| entry.index > known).cloned());
+        entries.reverse();
+        assert_eq!(
+            known.0 + entries.len() as u64,
+            shard.last_taken().0,
+            "a round sees the whole log (X1)"
+        );
+        let fits = |queued: &&QueuedWrite| {
+            fits_round(&queued.op)
+                && belongs_to(shard, &queued.op)
+                && self.can_check_watches(shard, &queued.op)
+        };
         let fitting = self.queue.writes.iter().take(WRITES_MAX).take_while(fits);
         // What follows the last script need not be applied in advance.
         let scripts = fitting
@@ -111,13 +166,15 @@ impl Sequencer {
             shard: shard.descriptor.shard,
             number,
             view: context.engine.snapshot(),
+            applied: shard.applied.index,
+            entries,
+            executor,
             spaces: shard.descriptor.spaces(),
-            sessions: *shard.sessions,
             time: shard.next_time(times),
             key_events: pubsub.key_events(),
-            cluster_version,
+            cluster_version: context.cluster_version,
             audience: Arc::clone(pubsub.audience()),
-            free_slots: self.locks.free_slots(shard, cluster_version),
+            free_slots: self.locks.free_slots(shard, context.cluster_version),
             writes: resolved,
             is_killed: Arc::default(),
             large_bytes: usize::MAX,
@@ -130,37 +187,47 @@ impl Sequencer {
             writes,
             verdicts: round.writes.iter().map(|(op, _)| op.watched().to_vec()).collect(),
         });
-        round
+        (round, overlay)
     }
 
-    /// Takes the result of a round. Returns the writes to propose, or `None` if the round was given up meanwhile.
+    /// Takes the result of a round. Returns the writes to propose, or `None` if the round was given up meanwhile. What
+    /// they change is for [`Sequencer::round_proposed`].
     pub(crate) fn round_ended(
         &mut self,
         shard: &ShardState<'_>,
         rounded: Rounded,
-    ) -> Result<Option<Proposals>, EngineError> {
+    ) -> Result<Option<(Proposals, RoundChanges)>, EngineError> {
         let Some(round) = self.queue.running.take_if(|round| round.number == rounded.number) else {
             return Ok(None);
         };
         // X2: if the term or the log has changed, the scripts have seen a stale state, and must run again.
         let is_valid = shard.serves() && round.log_end == (shard.raft.term(), shard.last_taken());
         let effects = if is_valid { rounded.effects? } else { Vec::new() };
+        // A write that has run may have timed out meanwhile. Then it is not proposed, and neither are the later ones.
+        let is_whole = is_valid && effects.len() <= round.writes.len();
+        let written = rounded.written.filter(|_| is_whole);
+        let mut changes = RoundChanges {
+            scripts: Vec::new(),
+            written,
+        };
+        if is_valid && rounded.overlay.state.last.index < shard.last_taken() {
+            self.rounds_await = shard.last_taken();
+        } else if is_valid {
+            self.overlay = Some(rounded.overlay);
+        }
         // X3: the entries have the time that the scripts have seen.
         let mut proposals = Proposals {
             wall_ms: round.began.wall_ms,
             scripts: effects.iter().flatten().count() as u64,
             writes: Vec::with_capacity(effects.len()),
-            // The write of the encoded entry may have timed out meanwhile.
-            last: rounded.last.filter(|_| effects.len() <= round.writes.len()),
+            last: rounded.last.filter(|_| is_whole),
         };
         let mut writes = round.writes.into_iter();
         for ((ran, verdicts), mut queued) in effects.into_iter().zip(round.verdicts).zip(&mut writes) {
             queued.op.watched_mut().clone_from_slice(&verdicts);
             if let Some(ran) = ran {
-                // The effects name rows, so the script's keys are noted here (R8).
-                let index = shard.last_taken().next().0 + proposals.writes.len() as u64;
-                self.logged.add_write(&queued.op, index, shard.applied.index.0);
-                queued.op = Op::Ran(Box::new(ran));
+                let script = std::mem::replace(&mut queued.op, Op::Ran(Box::new(ran)));
+                changes.scripts.push(script);
             }
             proposals.writes.push(queued);
         }
@@ -173,14 +240,37 @@ impl Sequencer {
         writes
             .rev()
             .for_each(|queued| self.queue.writes.push_front(queued));
-        Ok(Some(proposals))
+        Ok(Some((proposals, changes)))
+    }
+
+    /// Called right after the writes of a round were proposed. Raft has taken all of them or none.
+    pub(crate) fn round_proposed(&mut self, shard: &ShardState<'_>, changes: RoundChanges) {
+        let last = Applied {
+            index: shard.raft.last_index(),
+            term: shard.raft.term(),
+            stamp_ms: shard.stamp_ms,
+        };
+        // Effects name rows, so the keys of scripts are noted here (R8).
+        for script in &changes.scripts {
+            self.logged.add_write(script, last.index.0, shard.applied.index.0);
+        }
+        // This spares the next round from executing the entries.
+        if let (Some(overlay), Some((rows, sessions))) = (&mut self.overlay, changes.written)
+            && last.index > overlay.state.last.index
+        {
+            overlay.advance(LogState { last, sessions }, rows);
+        }
     }
 
     /// Answers SCRIPT KILL.
     pub(super) fn kill_script(&self, times: Times) -> Answer {
+        let Some(until_us) = times.mono_us.checked_sub(KILLED_FROM_US) else {
+            return Answer::Int(0);
+        };
         let round = self.queue.running.as_ref();
-        let round = round.filter(|round| times.mono_us >= round.began.mono_us + KILLED_FROM_US);
+        let round = round.filter(|round| round.began.mono_us <= until_us);
         round.inspect(|round| round.is_killed.store(true, Ordering::Relaxed));
-        Answer::Int(round.is_some().into())
+        let has_killed_read = self.script_reads.kill(until_us);
+        Answer::Int((round.is_some() || has_killed_read).into())
     }
 }

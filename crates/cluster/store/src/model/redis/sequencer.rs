@@ -21,24 +21,35 @@
 
 use quorate_model_redis::scripts::scripted;
 use quorate_model_redis::watches::Watches;
-use quorate_proto::{Answer, Op, Outcome, Query};
+use quorate_proto::{Answer, LockSlots, Op, Outcome, Query};
 use quorate_raft::{Index, Term};
 use quorate_storage::engine::EngineError;
 
+use super::function_leases::FunctionLeases;
+use super::overlay::Overlay;
 use super::participant::locks::SlotLocks;
 use super::participant::optimistic_reads::OptimisticReads;
+use super::participant::written_slots::WrittenSlots;
 use super::queue::Queue;
+use super::script_reads::ScriptReads;
 use super::waits::Waits;
 use super::written_keys::WrittenKeys;
 use crate::model::context::ShardState;
 use crate::pending::waiters::{PendingRead, Waiter};
 use crate::pending::waiting::{Interruption, Timeouts, Waiting};
+use crate::records::descriptor::Descriptor;
 use crate::time::Times;
 
 #[derive(Default)]
 pub(crate) struct Sequencer {
     pub(crate) locks: SlotLocks,
     pub(super) queue: Queue,
+    /// What the last round of scripts has left for the next.
+    pub(super) overlay: Option<Overlay>,
+    /// No round begins until this index is applied, because the entries up to it cannot be executed in advance.
+    pub(super) rounds_await: Index,
+    pub(super) script_reads: ScriptReads,
+    pub(in crate::model) function_leases: FunctionLeases,
     pub(super) waits: Waits,
     pub(super) optimistic_reads: OptimisticReads,
     pub(super) watches: Watches,
@@ -46,6 +57,7 @@ pub(crate) struct Sequencer {
     pub(super) watches_term: Option<Term>,
     /// The keys of the writes in the Raft log, with their indexes.
     pub(super) logged: WrittenKeys,
+    pub(super) logged_slots: WrittenSlots,
     /// The store drains this after each call that may end a request.
     pub(crate) output: Output,
 }
@@ -92,6 +104,9 @@ impl Sequencer {
     /// Whether a read must go to [`Sequencer::push`]. `in_order` says that it must not overtake earlier requests.
     #[cold]
     pub(crate) fn intercepts_read(&mut self, shard: &ShardState<'_>, query: &Query, in_order: bool) -> bool {
+        if matches!(query, Query::LockSlots(_)) {
+            self.logged_slots.begin(shard.last_taken());
+        }
         in_order && !self.queue.is_empty() || self.locks_intercept_read(shard, query)
     }
 
@@ -101,6 +116,11 @@ impl Sequencer {
     pub(in crate::model) fn proposed(&mut self, shard: &ShardState<'_>, op: &Op) {
         let index = shard.last_taken().next();
         self.logged.add_write(op, index.0, shard.applied.index.0);
+        self.logged_slots.add(op, index);
+        // These write what an overlay cannot hold: key statistics, or the shard's descriptor.
+        if matches!(op, Op::CountKeys | Op::Flush | Op::Split(_)) {
+            self.rounds_await = index;
+        }
         if !self.watches.is_empty() {
             self.watches.proposed(op, index.0);
         }
@@ -110,6 +130,11 @@ impl Sequencer {
     #[inline]
     pub(crate) fn logged_write(&self, query: &Query, applied: Index) -> Option<Index> {
         self.logged.last_write(query, applied.0).map(Index)
+    }
+
+    /// C2: the index of the last entry that may write a slot of this lock. `None` if that may be any entry.
+    pub(crate) fn logged_write_of_slots(&self, lock: &LockSlots, descriptor: &Descriptor) -> Option<Index> {
+        self.logged_slots.last_write(lock, descriptor)
     }
 
     /// R8: whether a write to a key of this read waits in the main queue.
@@ -138,6 +163,9 @@ impl Sequencer {
     pub(crate) fn tick(&mut self, shard: &ShardState<'_>, times: Times, timeouts: Timeouts) {
         self.tick_locks(shard, timeouts);
         self.optimistic_reads.tick();
+        self.drop_applied_overlay(shard.applied.index);
+        self.script_reads.forget_ended();
+        self.function_leases.follow_term(shard, times.mono_us);
         let mut expired = self.locks.queue.take(|request| request.has_expired(timeouts));
         expired.extend(self.waits.reservations.take_expired(timeouts).map(Waiting::Write));
         expired.extend(self.queue.take_expired(timeouts));
@@ -157,12 +185,15 @@ impl Sequencer {
             output.interrupt(self.locks.take_all(), cause);
             // Another leader may replace the entries, and put others at their indexes.
             self.logged = WrittenKeys::default();
+            self.logged_slots = WrittenSlots::default();
+            (self.overlay, self.rounds_await) = (None, Index(0));
         }
         output.interrupt(self.waits.take_all().map(Waiting::Read), cause);
     }
 
     pub(crate) fn free_buffers(&mut self, applied: Index) {
         self.queue.free_buffers();
+        self.drop_applied_overlay(applied);
         self.logged.free_buffers(applied.0);
     }
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use quorate_acl::{Denial, Login, Table};
-use quorate_model_redis::scripts::{ScriptCall, Shard};
+use quorate_model_redis::scripts::{READ_ONLY, ScriptCall, Shard};
 use quorate_model_redis::{KEY_BYTES_MAX, commands};
 use quorate_proto::{Feature, RedisVersion, Reply, Token};
 
@@ -53,6 +53,11 @@ impl Caller {
                 .into(),
             None => [&[flags], user].concat().into(),
         }
+    }
+
+    /// Whether the client of a call tracks the keys that it reads.
+    pub(crate) fn tracks(call: &ScriptCall<'_>) -> bool {
+        call.caller.first().is_some_and(|flags| flags & TRACKS != 0)
     }
 
     /// Decodes the caller of a script, and looks its user up.
@@ -190,7 +195,7 @@ impl Caller {
             return Err(forgery::FORGERY.into());
         }
         if self.is_read_only && known.is_some_and(|known| known.writes) {
-            return Err("ERR Write commands are not allowed from read-only scripts.".into());
+            return Err(READ_ONLY.into());
         }
         let mut checked = Ok(spec);
         spec.each_key(args, |at, _| {

@@ -1,9 +1,9 @@
 //! Fetches the code of functions for FCALL.
 //!
-//! Libraries are stored in the shard of slot 0, but a function runs in the shard of its keys. So the node reads the
-//! code first, and sends it along with the call. That read must begin after the FCALL or its EXEC has arrived, or it
-//! could miss an acknowledged FUNCTION LOAD (X5). So the code is cached only for consecutive calls that had already
-//! arrived in the same pipeline.
+//! Libraries are stored in the shard of slot 0, but a function runs in the shard of its keys. So the node sends the code
+//! along with the call. Usually it has a lease on the code in its [`CodeCache`](quorate_store::CodeCache). Otherwise it
+//! reads the code first. That read must begin after the FCALL or its EXEC has arrived, or it could miss an acknowledged
+//! FUNCTION LOAD (X5). So it serves only consecutive calls that had already arrived in the same pipeline.
 //!
 //! Codes such as X5 name rules in `docs/internals/rules.md`.
 
@@ -11,10 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_model_redis::commands::functions::{Code, FIND_FUNCTIONS};
-use quorate_model_redis::scripts::ScriptCall;
+use quorate_model_redis::scripts::{ScriptCall, ScriptMode};
 use quorate_proto::{Answer, Feature, Token};
 use quorate_store::{ClientOutcome, Refusal};
 
+use super::is_read;
 use crate::commands::data::Prepared;
 use crate::connection::reply::Shape;
 use crate::connection::reply_queue::Entry;
@@ -27,8 +28,9 @@ const KEPT_BYTES_MAX: usize = 1 << 20;
 /// The library code that a connection has fetched.
 #[derive(Debug, Default)]
 pub(crate) struct FunctionCodes {
-    /// By function name. The code is empty if the function does not exist.
-    by_function: BTreeMap<Bytes, Code>,
+    /// By function name, with whether it is known to have the flag `no-writes`. The code is empty if the function does not
+    /// exist.
+    by_function: BTreeMap<Bytes, (Code, bool)>,
     bytes: usize,
     /// The functions of the read in flight.
     asked: BTreeSet<Bytes>,
@@ -38,6 +40,15 @@ pub(crate) struct FunctionCodes {
     next_entry_id: Option<u32>,
     /// Input has arrived since the first read began, so the cached code may be too old for it.
     pub(crate) is_outdated: bool,
+}
+
+fn with_code(call: ScriptCall<'_>, code: &Code, has_flag: bool, ctx: &ClientContext<'_>) -> Prepared {
+    let call = ScriptCall {
+        digest: &code.digest,
+        source: Some(&code.text),
+        ..call
+    };
+    Prepared::own(call.keys.to_vec(), call.command(), !is_read(&call, has_flag, ctx))
 }
 
 impl ClientSession {
@@ -54,6 +65,12 @@ impl ClientSession {
             return false;
         }
         let codes = self.function_codes.get_or_insert_default();
+        for name in &names {
+            if let Some(leased) = ctx.node.scripts.function(name, self.executing.now_us) {
+                codes.bytes += name.len() + size_of::<Code>();
+                codes.by_function.insert(name.clone(), leased);
+            }
+        }
         names.retain(|name| !codes.by_function.contains_key(name));
         if names.is_empty() {
             return false;
@@ -82,7 +99,7 @@ impl ClientSession {
                         (tokens.next(), tokens.next())
                     {
                         codes.bytes += name.len() + text.len() + size_of::<Code>();
-                        codes.by_function.insert(name, Code { digest, text });
+                        codes.by_function.insert(name, (Code { digest, text }, false));
                     }
                 }
                 match head {
@@ -95,6 +112,18 @@ impl ClientSession {
         });
         if let Some(entry) = self.replies.get_mut(entry_id) {
             *entry = Entry::Vacant;
+        }
+    }
+
+    /// In the shard that stores the libraries, a call needs no code from its node. But if the code is known to have the flag
+    /// `no-writes`, then with it the call can be a read.
+    pub(crate) fn use_read_only_code(&self, command: &mut Prepared, ctx: &ClientContext<'_>) {
+        if let Some(call) = ScriptCall::of(command.words())
+            && call.mode == ScriptMode::Run
+            && let Some(name) = call.function
+            && let Some((code, has_flag @ true)) = ctx.node.scripts.function(name, self.executing.now_us)
+        {
+            *command = with_code(call, &code, has_flag, ctx);
         }
     }
 
@@ -114,17 +143,10 @@ impl ClientSession {
         let (mut code_bytes, mut bytes) = (0, 0);
         for command in &mut all {
             if let Some(call) = ScriptCall::of(command.words())
-                && let Some(Code { digest, text }) =
-                    call.function.and_then(|name| codes.by_function.get(name))
+                && let Some((code, has_flag)) = call.function.and_then(|name| codes.by_function.get(name))
             {
-                code_bytes += text.len();
-                let call = ScriptCall {
-                    digest,
-                    source: Some(text),
-                    ..call
-                };
-                let is_write = true;
-                *command = Prepared::own(call.keys.to_vec(), call.command(), is_write);
+                code_bytes += code.text.len();
+                *command = with_code(call, code, *has_flag, ctx);
             }
             bytes += command.key_bytes() + command.words().iter().map(Bytes::len).sum::<usize>();
         }

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use quorate_model_redis::commands::functions::{
-    ADD_LIBRARIES, REMOVE_LIBRARIES, SHOW_LIBRARIES, TO_EACH_NODE, is_on_libraries,
+    ADD_LIBRARIES, REMOVE_LIBRARIES, SHOW_LIBRARIES, TO_EACH_NODE, is_change_of_libraries, is_on_libraries,
 };
 use quorate_proto::{ClientsQuery, Feature};
 use quorate_store::RouteMode;
@@ -135,10 +135,18 @@ impl ClientSession {
     pub(crate) fn run_with_libraries(
         &mut self,
         ctx: &mut ClientContext<'_>,
-        all: Vec<Prepared>,
+        mut all: Vec<Prepared>,
         watched: Option<Vec<(Bytes, u128)>>,
     ) -> Handled {
+        // The shard sends a change back until the leases on the old code have run out. Later commands must neither overtake
+        // it nor use such a lease.
+        if all.iter().any(|command| is_change_of_libraries(command.words())) {
+            self.order.run_alone();
+        }
         if self.is_in_script_shard(ctx.node) {
+            if let [command] = &mut all[..] {
+                self.use_read_only_code(command, ctx);
+            }
             return self.run(ctx, all, watched, Shape::Plain);
         }
         let on_libraries = all

@@ -1,6 +1,7 @@
 //! EVAL, EVALSHA and SCRIPT.
 //!
 //! A script is sent with its text to the leader of its keys' shard, which runs it and replicates only its effects.
+//! One that cannot write is sent as a read.
 //! `text_cache` and `function_code` fetch code that the command does not carry, `functions` has FCALL and FUNCTION, and
 //! `caller` and `node_calls` handle the commands that a running script calls.
 
@@ -11,10 +12,10 @@ pub(crate) mod node_calls;
 pub(crate) mod text_cache;
 
 use bytes::Bytes;
-use quorate_model_redis::commands::functions::ADD_LIBRARIES;
+use quorate_model_redis::commands::functions::{ADD_LIBRARIES, Code};
 use quorate_model_redis::commands::{FAIL, FORGET_SCRIPTS, SCRIPTS_EXIST};
 use quorate_model_redis::scripts::{ScriptCall, ScriptMode};
-use quorate_proto::{ForwardBody, Query};
+use quorate_proto::{Feature, ForwardBody, Query};
 use quorate_store::ShardRoute;
 
 use super::data::{self, Prepared};
@@ -140,6 +141,14 @@ pub(crate) fn store_command(mode: ScriptMode, digest: &Bytes, source: Option<&By
     .command()
 }
 
+/// Whether a call can be sent as a read. `has_flag` says that its code is known to have the flag `no-writes`.
+fn is_read(call: &ScriptCall<'_>, has_flag: bool, ctx: &ClientContext<'_>) -> bool {
+    // The keys that a script reads for a tracking client are reported by its log entry.
+    (has_flag || call.mode == ScriptMode::Read)
+        && !Caller::tracks(call)
+        && ctx.node.knows(Feature::ReadOnlyScripts)
+}
+
 impl ClientSession {
     /// Whether a shard can run this scripting command as part of a transaction.
     pub(crate) fn may_queue_script(&self, spec: &CommandSpec, ctx: &ClientContext<'_>) -> bool {
@@ -164,8 +173,8 @@ impl ClientSession {
             }
             Ok(self.prepare_for_libraries(name, args.bytes_from(1)))
         } else if !spec.keys.is_empty() {
-            let text = found.transpose()?.flatten();
-            self.prepare_eval(spec, args, text, ctx, self.script_tracker(ctx))
+            let code = found.transpose()?.flatten();
+            self.prepare_eval(spec, args, code, ctx, self.script_tracker(ctx))
         } else {
             prepare_management(spec, args, ctx)
         };
@@ -183,17 +192,18 @@ impl ClientSession {
         &self,
         spec: &CommandSpec,
         args: &Args,
-        found: Option<Bytes>,
+        found: Option<Code>,
         ctx: &ClientContext<'_>,
         tracker: Option<u64>,
     ) -> Result<Prepared, Failure> {
         let function = spec.name.starts_with("fcall").then(|| args.bytes(1));
-        let (digest, source) = match function {
-            Some(_) if integer(args.get(2)).is_err() => {
+        let (digest, source) = match (&function, found) {
+            (Some(_), _) if integer(args.get(2)).is_err() => {
                 return Err(Failure::Fixed("ERR Bad number of keys provided"));
             }
-            Some(_) => (Bytes::new(), None),
-            None => script_of(spec, args)?,
+            (Some(_), _) => (Bytes::new(), None),
+            (None, Some(Code { digest, text })) => (digest, Some(text)),
+            (None, None) => script_of(spec, args)?,
         };
         let words: Vec<Bytes> = args.bytes_from(3).collect();
         let keys = usize::try_from(integer(args.get(2))?);
@@ -205,7 +215,7 @@ impl ClientSession {
         let may_cross = self.routing.database == 0 && self.allows_cross_shard(ctx);
         let call = ScriptCall {
             caller: &Caller::encode(self.routing.numbering, may_cross, tracker, self.user_name()),
-            source: source.as_ref().or(found.as_ref()),
+            source: source.as_ref(),
             mode: if spec.name.ends_with("_ro") {
                 ScriptMode::Read
             } else {
@@ -216,7 +226,16 @@ impl ClientSession {
             keys,
             args,
         };
-        Ok(Prepared::own(keys.to_vec(), call.command(), true))
+        // The shard that stores the texts looks them up by itself, and stores that of an EVAL when it runs it as a write.
+        let stores_texts = function.is_none() && self.is_in_script_shard(ctx.node);
+        let stored = stores_texts
+            .then(|| ctx.node.scripts.script(&digest, self.executing.now_us))
+            .flatten();
+        let must_store = stores_texts && source.is_some() && stored.is_none();
+        let text = call.source.or(stored.as_ref());
+        let has_flag = text.is_some_and(|text| quorate_lua::flags_of(text).no_writes);
+        let writes = must_store || !is_read(&call, has_flag, ctx);
+        Ok(Prepared::own(keys.to_vec(), call.command(), writes))
     }
 }
 
@@ -237,7 +256,7 @@ fn prepare_management(spec: &CommandSpec, args: &Args, ctx: &ClientContext<'_>) 
             if args.len() > 3 || !args.iter().skip(2).all(is_known) {
                 return Err(Failure::Fixed("ERR SCRIPT FLUSH only support SYNC|ASYNC option"));
             }
-            ctx.node.scripts.clear();
+            ctx.node.scripts.forget_scripts();
             (vec![named(FORGET_SCRIPTS)], true)
         }
     };

@@ -1,14 +1,13 @@
-//! Fetches and caches the texts of scripts for EVALSHA.
+//! Fetches the texts of scripts for EVALSHA.
 //!
-//! Texts are stored in the shard of slot 0, but a script runs in the shard of its keys. So the node fetches the text
-//! and sends it along with the call, and caches it for a second. For EVAL it makes sure that the text is stored.
-
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+//! Texts are stored in the shard of slot 0, but a script runs in the shard of its keys. So the node sends the text along
+//! with the call, and first fetches it unless it is in the node's [`CodeCache`](quorate_store::CodeCache). For EVAL it
+//! makes sure that the text is stored.
 
 use bytes::Bytes;
 use quorate_model_redis::DATABASES_SLOT;
 use quorate_model_redis::commands::FIND_SCRIPT;
+use quorate_model_redis::commands::functions::Code;
 use quorate_model_redis::scripts::ScriptMode;
 use quorate_proto::{Answer, Token};
 use quorate_store::{ClientOutcome, ReadFrom, Refusal};
@@ -21,46 +20,15 @@ use crate::connection::{ClientContext, ClientSession, Part};
 use crate::failure;
 use crate::wire::Args;
 
-/// How long the cache is used. For this long a node may miss a SCRIPT FLUSH on another node.
-const KEPT_US: u64 = 1_000_000;
-const KEPT_BYTES_MAX: usize = 16 << 20;
-
-/// A node's cache of the script texts that it has fetched in the last second.
-#[derive(Clone, Debug, Default)]
-pub struct ScriptTexts(Arc<Mutex<Texts>>);
-
-#[derive(Debug, Default)]
-struct Texts {
-    by_digest: HashMap<Bytes, Bytes>,
-    bytes: usize,
-    until_us: u64,
-}
-
-impl ScriptTexts {
-    fn at(&self, now_us: u64) -> MutexGuard<'_, Texts> {
-        let mut texts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if now_us >= texts.until_us || texts.bytes > KEPT_BYTES_MAX {
-            *texts = Texts {
-                until_us: now_us.saturating_add(KEPT_US),
-                ..Texts::default()
-            };
-        }
-        texts
-    }
-
-    pub(crate) fn clear(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Texts::default();
-    }
-}
-
 /// A request in flight that looks a script up, or stores it.
 #[derive(Debug)]
 pub(crate) struct Fetch {
     digest: Bytes,
-    /// The text of an EVAL, until it is sent to be stored.
+    /// The text of an EVAL, which runs even if this request fails.
     source: Option<Bytes>,
-    /// The command carries its own text, so it runs even if this request fails.
-    is_eval: bool,
+    /// Whether the text was not found, and has been sent to be stored.
+    is_storing: bool,
+    asked_us: u64,
 }
 
 impl ClientSession {
@@ -75,16 +43,16 @@ impl ClientSession {
         let Ok((digest, source)) = scripts::script_of(spec, args) else {
             return false;
         };
-        if let Some(source) = ctx.node.scripts.at(self.executing.now_us).by_digest.get(&digest) {
-            self.executing.found_script = Some(Ok(Some(source.clone())));
+        if let Some(text) = ctx.node.scripts.script(&digest, self.executing.now_us) {
+            self.executing.found_script = Some(Ok(Some(Code { digest, text })));
             return false;
         }
         let command = vec![Bytes::from_static(FIND_SCRIPT.as_bytes()), digest.clone()];
-        let is_eval = source.is_some();
         let entry_id = self.replies.push(Entry::Fetch(Box::new(Fetch {
             digest,
             source,
-            is_eval,
+            is_storing: false,
+            asked_us: self.executing.now_us,
         })));
         self.ask_for_script(entry_id, command, false, ctx);
         true
@@ -118,23 +86,21 @@ impl ClientSession {
             return;
         };
         let found = match outcome {
-            ClientOutcome::Done(Answer::Reply(reply)) => match (reply.tokens().next(), fetch.source.take()) {
-                // The reply to storing a text is its digest, which must not be mistaken for the text.
-                (Some(Token::Bulk(source)), _) if source != fetch.digest => {
-                    let mut texts = ctx.node.scripts.at(self.executing.now_us);
-                    texts.bytes += source.len() + fetch.digest.len();
-                    texts
-                        .by_digest
-                        .insert(fetch.digest.clone(), Bytes::copy_from_slice(&source));
-                    Ok(Some(source))
+            ClientOutcome::Done(Answer::Reply(reply)) => match (reply.tokens().next(), &fetch.source) {
+                // The reply to storing a text is its digest.
+                (Some(Token::Bulk(found)), own) => {
+                    let (digest, text) = (fetch.digest.clone(), own.clone().unwrap_or(found));
+                    ctx.node.scripts.add_script(&digest, &text, fetch.asked_us);
+                    Ok(Some(Code { digest, text }))
                 }
-                (_, Some(source)) => {
-                    let command = scripts::store_command(ScriptMode::Keep, &fetch.digest, Some(&source));
+                (_, Some(source)) if !fetch.is_storing => {
+                    let command = scripts::store_command(ScriptMode::Keep, &fetch.digest, Some(source));
+                    fetch.is_storing = true;
                     return self.ask_for_script(entry_id, command, true, ctx);
                 }
                 _ => Ok(None),
             },
-            _ if fetch.is_eval => Ok(None),
+            _ if fetch.source.is_some() => Ok(None),
             ClientOutcome::NotApplied(refusal) => Err(failure::not_applied(refusal)),
             _ => Err(failure::not_applied(Refusal::NoShard)),
         };

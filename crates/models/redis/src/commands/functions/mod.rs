@@ -6,7 +6,7 @@
 mod stored;
 
 use bytes::Bytes;
-use quorate_proto::{Library, LibraryFunction, Reply, ReplyWriter};
+use quorate_proto::{Library, LibraryFunction, Op, Reply, ReplyWriter};
 
 use super::dump::libraries;
 use super::limits::{MATCH_STEPS_MAX, MATCH_TOO_LONG, check_reply};
@@ -16,7 +16,7 @@ use crate::keys::Keys;
 use crate::text::glob::{glob_match_within, match_rows};
 
 pub use stored::Code;
-pub(crate) use stored::code_of_function;
+pub(crate) use stored::{code_of_function, describe_function};
 
 commands! {
     for Function { feature: Functions }
@@ -71,6 +71,26 @@ pub fn is_on_libraries(command: &[Bytes]) -> bool {
     command
         .first()
         .is_some_and(|name| names.iter().any(|known| name == known))
+}
+
+/// Whether a command may add or remove libraries.
+#[must_use]
+pub fn is_change_of_libraries(command: &[Bytes]) -> bool {
+    (command.first()).is_some_and(|name| name == ADD_LIBRARIES || name == REMOVE_LIBRARIES)
+}
+
+/// Whether a write at a shard may add or remove libraries.
+#[must_use]
+#[inline]
+pub fn changes_libraries(op: &Op) -> bool {
+    match op {
+        Op::RunIn(run_in) => (run_in.run.commands.iter()).any(|command| is_change_of_libraries(command)),
+        Op::Prepare(prepare) => {
+            let codes = stored::row_of_codes();
+            prepare.changes.iter().any(|(row, _)| *row == codes)
+        }
+        _ => false,
+    }
 }
 
 fn refusal(before: &str, word: &[u8], after: &str) -> Stop {

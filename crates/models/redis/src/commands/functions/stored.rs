@@ -6,7 +6,8 @@ use quorate_proto::{Library, LibraryFunction, Reply, Token};
 use crate::commands::scripts::{call, reply_to, text_in};
 use crate::commands::{Done, Failure, Stop};
 use crate::keys::Keys;
-use crate::layout::malformed;
+use crate::layout::databases::location_of_scripts;
+use crate::layout::{Space, malformed, without_space};
 
 /// Maps a library's name to what it has registered.
 const LIBRARIES: &[u8] = b"libraries";
@@ -122,6 +123,26 @@ pub(super) fn code(keys: &mut Keys<'_, '_>, library: &[u8]) -> Result<Option<Cod
 pub(crate) fn code_of_function(keys: &mut Keys<'_, '_>, function: &[u8]) -> Result<Option<Code>, Stop> {
     text_in(keys, &[FUNCTIONS], &function.to_ascii_lowercase())?
         .map_or(Ok(None), |library| code(keys, &library))
+}
+
+/// The digest of the library that has this function, and whether the function has the flag `no-writes`.
+pub(crate) fn describe_function(
+    keys: &mut Keys<'_, '_>,
+    function: &Bytes,
+) -> Result<Option<(Bytes, bool)>, Stop> {
+    let Some(library) = text_in(keys, &[FUNCTIONS], &function.to_ascii_lowercase())? else {
+        return Ok(None);
+    };
+    let row = text_in(keys, &[LIBRARIES], &library)?.ok_or_else(|| malformed("library"))?;
+    let library = Entry::decode(row)?.library;
+    let is_read_only = (library.functions.iter())
+        .any(|own| own.name.eq_ignore_ascii_case(function) && own.flags & LibraryFunction::NO_WRITES != 0);
+    Ok(Some((library.digest, is_read_only)))
+}
+
+/// A row, without its space, that is written whenever a library changes.
+pub(super) fn row_of_codes() -> Bytes {
+    without_space(&location_of_scripts(Space(0)).data_key(CODES))
 }
 
 /// Adds a library's size to `total`, and returns that size. Fails if the total exceeds the limit.

@@ -18,6 +18,7 @@
 //! | --- | --- |
 //! | `locks`, `slots`, `lock_queue` | the leader's state: the batch, its slots, and the requests that wait for them |
 //! | `gate` | decides which requests pass, and makes the transitions above |
+//! | `written_slots` | the entries for which a `LockSlots` waits |
 //! | `fetch` | answers a `LockSlots` with the rows |
 //! | `prepared` | applies Prepare and Finish |
 //! | `optimistic_reads` | cross-shard reads without locks |
@@ -31,3 +32,4 @@ pub(crate) mod locks;
 pub(super) mod optimistic_reads;
 pub(crate) mod prepared;
 mod slots;
+pub(super) mod written_slots;

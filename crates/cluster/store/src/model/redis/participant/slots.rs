@@ -84,6 +84,11 @@ impl Slots {
         self.is_whole || self.some.contains(&slot)
     }
 
+    /// The slots, unless they are the whole shard.
+    pub(super) fn listed(&self) -> Option<impl Iterator<Item = u16>> {
+        (!self.is_whole).then(|| self.some.iter().copied())
+    }
+
     pub(super) fn covers(&self, other: &Self) -> bool {
         self.is_whole || !other.is_whole && self.some.is_superset(&other.some)
     }

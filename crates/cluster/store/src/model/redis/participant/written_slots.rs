@@ -1,0 +1,58 @@
+//! Remembers which slots have writes in the log, so that a `LockSlots` waits only for the entries that concern it (C2).
+//!
+//! Codes such as C2 name rules in `docs/internals/rules.md`.
+
+use quorate_model_redis::cross_shard::participant::slot_of_row;
+use quorate_model_redis::{self as kv, slot_of};
+use quorate_proto::{LockSlots, Op};
+use quorate_raft::Index;
+use rustc_hash::FxHashMap;
+
+use super::slots::Slots;
+use crate::records::descriptor::Descriptor;
+
+/// The index of the last entry that writes each slot. Valid for one term.
+#[derive(Debug, Default)]
+pub(crate) struct WrittenSlots {
+    /// `None` until the first `LockSlots`, so that a shard without cross-shard transactions spends no time on this.
+    by_slot: Option<FxHashMap<u16, Index>>,
+    /// The last entry that may write any slot.
+    any: Index,
+}
+
+impl WrittenSlots {
+    /// Begins to tell slots apart. The entries up to `last` may write any.
+    pub(crate) fn begin(&mut self, last: Index) {
+        if self.by_slot.is_none() {
+            (self.by_slot, self.any) = (Some(FxHashMap::default()), last);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn add(&mut self, op: &Op, index: Index) {
+        let Some(by_slot) = &mut self.by_slot else {
+            return;
+        };
+        let mut add = |slot| _ = by_slot.insert(slot, index);
+        match op {
+            Op::Ran(ran) => {
+                add(ran.slot);
+                let rows = ran.changes.iter();
+                rows.filter_map(|(row, _)| slot_of_row(row)).for_each(add);
+            }
+            Op::SweepElements { slot, .. } => add(*slot),
+            Op::RunIn(_) | Op::SweepDatabases { .. } | Op::Convert { database: 1.., .. } => {
+                add(kv::DATABASES_SLOT)
+            }
+            op if op.keys().next().is_some() => op.keys().map(|key| slot_of(key)).for_each(add),
+            _ => self.any = index,
+        }
+    }
+
+    /// The last entry that may write a slot of the lock. `None` if that may be any entry.
+    pub(crate) fn last_write(&self, lock: &LockSlots, descriptor: &Descriptor) -> Option<Index> {
+        let (by_slot, asked) = (self.by_slot.as_ref()?, Slots::asked_by(lock, descriptor));
+        let written = asked.listed()?.filter_map(|slot| by_slot.get(&slot).copied());
+        Some(written.fold(self.any, Index::max))
+    }
+}

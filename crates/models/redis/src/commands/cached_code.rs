@@ -1,0 +1,148 @@
+//! The internal commands by which a node confirms the scripts and functions that it has cached, and fetches those that it
+//! lacks.
+//!
+//! The arguments are the number of names, the names, and the digests of the texts that the node has. A script's name is
+//! its digest. The reply has three values for each name: see [`Confirmed`].
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use quorate_proto::{ForwardBody, Query, Reply, ReplyWriter, Run, Token};
+
+use super::{Args, Done, Failure, Function, Stop, commands, functions, scripts};
+use crate::keys::Keys;
+use crate::text::integer;
+
+commands! {
+    for Function { feature: ReadOnlyScripts, is_common_to_databases: true }
+
+    /// Confirm cached scripts
+    CONFIRM_SCRIPTS => confirm_scripts {
+        arity: -2,
+    }
+
+    /// Get a lease on cached functions
+    LEASE_FUNCTIONS => confirm_functions {
+        arity: -2,
+    }
+}
+
+const CONFIRM_SCRIPTS: &str = "confirm scripts";
+const LEASE_FUNCTIONS: &str = "lease functions";
+
+/// No script or function has a longer name.
+pub const NAME_BYTES_MAX: usize = 256;
+
+/// A reply gets no further text once it has this size. The node asks for the others again.
+const REPLY_BYTES_MAX: usize = 1 << 20;
+
+/// What a node caches.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CodeKind {
+    /// Scripts, by their digests.
+    Script,
+    /// Functions, by their names.
+    Function,
+}
+
+impl CodeKind {
+    /// The read that confirms these names. `known` are the digests of the texts that need not be sent.
+    pub fn request<'a>(self, names: &'a [Bytes], known: impl Iterator<Item = &'a Bytes>) -> ForwardBody {
+        let name = match self {
+            Self::Script => CONFIRM_SCRIPTS,
+            Self::Function => LEASE_FUNCTIONS,
+        };
+        let head = [name.into(), names.len().to_string().into()];
+        let run = Run {
+            keys: Vec::new(),
+            commands: vec![
+                head.into_iter()
+                    .chain(names.iter().chain(known).cloned())
+                    .collect(),
+            ],
+            is_transaction: false,
+            watched: Vec::new(),
+            seed: 0,
+        };
+        let (database, writes) = (1, false);
+        run.into_body(database, writes)
+    }
+}
+
+/// Whether a read asks for a lease on functions.
+#[must_use]
+#[inline]
+pub fn asks_for_lease(query: &Query) -> bool {
+    let Query::RunIn(run_in) = query else { return false };
+    let name = run_in.run.commands.first().and_then(|command| command.first());
+    name.is_some_and(|name| name == LEASE_FUNCTIONS)
+}
+
+/// The current code of a script or function.
+#[derive(Debug)]
+pub struct Confirmed {
+    /// The digest of the script, or of the function's library.
+    pub digest: Bytes,
+    /// Whether it is a function with the flag `no-writes`.
+    pub is_read_only: bool,
+    /// The text, unless the node has it or the reply is full.
+    pub text: Option<Bytes>,
+}
+
+impl Confirmed {
+    /// Decodes a reply. An item is `None` if its name is unknown. An error has no items.
+    pub fn all_of(reply: &Reply) -> impl Iterator<Item = Option<Self>> {
+        let mut tokens = reply.tokens().skip(1);
+        let bulk = |token| match token {
+            Token::Bulk(bytes) => Some(bytes),
+            _ => None,
+        };
+        std::iter::from_fn(move || {
+            let (digest, flag, text) = (tokens.next()?, tokens.next()?, tokens.next()?);
+            Some(bulk(digest).map(|digest| Self {
+                digest,
+                is_read_only: flag == Token::Int(1),
+                text: bulk(text),
+            }))
+        })
+    }
+}
+
+fn confirm_scripts(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    let find = |keys: &mut Keys<'_, '_>, digest: &Bytes| {
+        Ok(scripts::is_stored(keys, digest)?.then(|| (digest.clone(), false)))
+    };
+    confirm(keys, args, reply, find, scripts::stored_script)
+}
+
+fn confirm_functions(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    let text_of = |keys: &mut Keys<'_, '_>, name: &[u8]| {
+        Ok(functions::code_of_function(keys, name)?.map(|code| code.text))
+    };
+    confirm(keys, args, reply, functions::describe_function, text_of)
+}
+
+/// `find` returns the digest for a name, and whether it is read-only.
+fn confirm(
+    keys: &mut Keys<'_, '_>,
+    args: &Args<'_>,
+    reply: &mut ReplyWriter,
+    find: impl Fn(&mut Keys<'_, '_>, &Bytes) -> Result<Option<(Bytes, bool)>, Stop>,
+    text_of: impl Fn(&mut Keys<'_, '_>, &[u8]) -> Result<Option<Bytes>, Stop>,
+) -> Done {
+    let count = integer::parse(args.get(1)?).and_then(|count| usize::try_from(count).ok());
+    let (names, known) = count
+        .and_then(|count| args.from(2).split_at_checked(count))
+        .ok_or(Failure::SYNTAX)?;
+    let mut known = BTreeSet::from_iter(known.iter().cloned());
+    reply.array(3 * names.len());
+    for name in names {
+        let (digest, is_read_only) = find(keys, name)?.unzip();
+        reply.bulk_or_nil(digest.as_deref());
+        reply.int((is_read_only == Some(true)).into());
+        let is_sent = reply.len() < REPLY_BYTES_MAX && digest.is_some_and(|digest| known.insert(digest));
+        let text = if is_sent { text_of(keys, name)? } else { None };
+        reply.bulk_or_nil(text.as_deref());
+    }
+    Ok(())
+}

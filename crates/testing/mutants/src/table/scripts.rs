@@ -1,0 +1,123 @@
+//! Mutants of scripts that see uncommitted entries, of read-only scripts, and of cached code (rules X in
+//! docs/internals/rules.md).
+
+use super::Mutant;
+
+const BASE: Mutant = Mutant {
+    area: "scripts",
+    name: "",
+    breaks: "",
+    suite: "batches",
+    check: "a command has the reply that the scene expects",
+    file: "crates/cluster/store/src/model/redis/rounds.rs",
+    original: "",
+    replacement: "",
+};
+
+const LEASES: Mutant = Mutant {
+    file: "crates/cluster/store/src/model/redis/function_leases.rs",
+    ..BASE
+};
+
+pub(super) const MUTANTS: &[Mutant] = &[
+    Mutant {
+        name: "script-waits-for-the-previous-commit",
+        breaks: "X1: a round begins only when the whole log is applied",
+        check: "scripts do not wait for the previous commit",
+        original: "(applied.index == last || `can_execute`)",
+        replacement: "false",
+        ..BASE
+    },
+    Mutant {
+        name: "script-replies-before-its-commit",
+        breaks: "X1: a script that writes nothing is answered at once, with what it has read of uncommitted entries",
+        check: "no reply shows what is not committed",
+        original: "if let Some(ran) = ran { `` let script",
+        replacement: "if ran.changes.is_empty() { self.output.answer(queued.write.waiter, Answer::Reply(ran.reply)); continue; }",
+        ..BASE
+    },
+    Mutant {
+        name: "overlay-lacks-its-round",
+        breaks: "X1: a round does not see what the round before it has written",
+        original: "overlay.advance(LogState { last, sessions }, `rows`);",
+        replacement: "Vec::new()",
+        ..BASE
+    },
+    Mutant {
+        name: "overlay-ignores-a-flush",
+        breaks: "X1: a round runs on the keys that an uncommitted flush removes",
+        file: "crates/cluster/store/src/replica/execute_ahead.rs",
+        original: "`!run.dropped.is_empty()`",
+        replacement: "false",
+        ..BASE
+    },
+    Mutant {
+        name: "overlay-is-not-counted",
+        breaks: "X1: a script's DBSIZE leaves out uncommitted keys",
+        file: "crates/cluster/store/src/model/redis/overlay.rs",
+        original: "`self.changes(counted.start, counted.end).map(share).sum()`",
+        replacement: "Ok(0)",
+        ..BASE
+    },
+    Mutant {
+        name: "round-judges-a-watch-early",
+        breaks: "V2: a round takes an EXEC while a write of its watched key is not applied",
+        original: "&& `self.can_check_watches(shard, &queued.op)`",
+        replacement: "true",
+        ..BASE
+    },
+    Mutant {
+        name: "lock-misses-the-slot-of-a-write",
+        breaks: "C2: a LockSlots does not wait for the last write of its slots",
+        check: "a lock waits for the writes of its slots",
+        file: "crates/cluster/store/src/model/redis/participant/written_slots.rs",
+        original: "Some(`written.fold(self.any, Index::max)`)",
+        replacement: "self.any",
+        ..BASE
+    },
+    Mutant {
+        name: "read-only-script-hides-an-expired-key",
+        breaks: "X6: a read-only script finds a key expired, and does not have it removed",
+        file: "crates/models/redis/src/scripts/mod.rs",
+        original: "if `place.reading.is_some()` { keys.time",
+        replacement: "false",
+        ..BASE
+    },
+    Mutant {
+        name: "cached-code-never-expires",
+        breaks: "X5: a node that cannot renew its cached code goes on using it",
+        file: "crates/cluster/store/src/model/redis/code_cache.rs",
+        original: "(`now_us < cached.valid_until_us`).then_some",
+        replacement: "true",
+        ..BASE
+    },
+    Mutant {
+        name: "library-changes-under-a-lease",
+        breaks: "X5: a change of libraries does not wait for the leases on them",
+        original: "if `now_us >= self.until_us` {",
+        replacement: "true",
+        ..LEASES
+    },
+    Mutant {
+        name: "new-leader-forgets-function-leases",
+        breaks: "X5: a new leader changes a library while its predecessor's leases hold",
+        original: "(shard.raft.term(), `now_us + LEASE_US`)",
+        replacement: "0",
+        ..LEASES
+    },
+    Mutant {
+        name: "function-lease-passes-a-change",
+        breaks: "X5: a lease is granted while a change of libraries is in the log",
+        original: "if `!read.has_awaited_write` {",
+        replacement: "false",
+        ..LEASES
+    },
+    Mutant {
+        name: "batch-changes-a-library-under-a-lease",
+        breaks: "X5: a cross-shard transaction changes a library without waiting for the leases",
+        file: "crates/models/redis/src/commands/functions/mod.rs",
+        original: "`*row == codes`",
+        replacement: "false",
+        ..BASE
+    },
+];
