@@ -161,7 +161,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/cross_shard/executor.rs",
         original: "(effects, `txn.into_batch().changes`)",
-        replacement: "transaction.identity().map_or(Vec::new(), |_| txn.into_batch().changes)",
+        replacement: "transaction.identities().first().map_or(Vec::new(), |_| txn.into_batch().changes)",
     },
     Mutant {
         area: "coordinator",

@@ -129,7 +129,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "Q6: the steps after one that leaves its shard run without it",
         suite: "batches",
         check: "a command has the reply that the scene expects",
-        file: "crates/models/redis/src/scripts/mod.rs",
+        file: "crates/models/redis/src/scripts/execution.rs",
         original: "*place = before;\n            `break`;",
         replacement: "continue",
     },

@@ -78,7 +78,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "read-only-script-hides-an-expired-key",
         breaks: "X6: a read-only script finds a key expired, and does not have it removed",
-        file: "crates/models/redis/src/scripts/mod.rs",
+        file: "crates/models/redis/src/scripts/execution.rs",
         original: "if `place.reading.is_some()` { keys.time",
         replacement: "false",
         ..BASE

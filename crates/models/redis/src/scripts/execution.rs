@@ -1,0 +1,366 @@
+//! Runs the commands of a request that has scripts, each on a scratch transaction, and collects their effects.
+
+use bytes::Bytes;
+use quorate_proto::{Answer, Feature, Publication, Ran, Reply, ReplyWriter, Run};
+use quorate_random::{mix, scatter};
+use quorate_storage::engine::{EngineError, View};
+
+use super::call::{ScriptCall, ScriptMode};
+use super::effects::{self, SizeLimit};
+use super::gathered;
+use super::misses::MissedCommands;
+use super::scope::{FreeSlots, Scope};
+use super::shard::{Place, Reading, Runner, Setting, Shard, engine_error, published_bytes};
+use crate::commands::{self, functions};
+use crate::error::Stop;
+use crate::keys::{Keys, Time};
+use crate::layout::{Databases, Generations, without_space};
+use crate::query::Read;
+use crate::txn::Txn;
+
+const TOO_MUCH: &[u8] =
+    b"ERR what the script writes, publishes and replies has more than 64 MiB; it has changed nothing";
+const NO_SCRIPT: &[u8] = b"NOSCRIPT No matching script. Please use EVAL.";
+
+/// Runs commands that include scripts, and were routed by `slot`. Returns their effects and leaves `state`
+/// unchanged. `None` if a script [needs the coordinator](Shard::leave).
+///
+/// # Errors
+///
+/// Fails if the storage engine fails or holds corrupt data.
+pub fn run(
+    state: &Txn<'_>,
+    setting: Setting<'_>,
+    (database, slot, free): (u8, u16, &FreeSlots),
+    run: &Run,
+    runner: &mut dyn Runner,
+) -> Result<Option<Ran>, EngineError> {
+    let mut txn = Txn::new(state);
+    let scope = Scope::new(slot, run, free);
+    let mut place = Place::new(database, Some(&scope), None);
+    let ran = run_on(
+        &mut txn,
+        setting,
+        &mut place,
+        (database, &run.watched),
+        run,
+        runner,
+    )?;
+    let Some((reply, publications)) = ran else {
+        return Ok((!place.is_left).then(|| nothing(slot, TOO_MUCH)));
+    };
+    let mut changes = txn.into_batch().changes;
+    effects::pack(&mut changes, |row| state.get(row))?;
+    if !effects::fit_an_entry(&changes, published_bytes(&publications) + reply.as_bytes().len()) {
+        return Ok(Some(nothing(slot, TOO_MUCH)));
+    }
+    // Spaces differ between stores.
+    let portable = |(row, value): (Bytes, _)| (without_space(&row), value);
+    Ok(Some(Ran {
+        slot,
+        changes: changes.into_iter().map(portable).collect(),
+        publications,
+        reply,
+    }))
+}
+
+/// Like [`run`], for commands that only read. They cannot remove an expired key, so they end if they meet one.
+///
+/// # Errors
+///
+/// As [`run`].
+pub fn read(
+    view: &dyn View,
+    setting: Setting<'_>,
+    (database, slot, free): (u8, u16, &FreeSlots),
+    run: &Run,
+    runner: &mut dyn Runner,
+) -> Result<Option<Read>, EngineError> {
+    let (reading, scope) = (Reading::default(), Scope::new(slot, run, free));
+    let mut place = Place {
+        reading: Some(&reading),
+        ..Place::new(database, Some(&scope), None)
+    };
+    let watched = (database, &run.watched[..]);
+    let ran = run_on(&mut Txn::new(view), setting, &mut place, watched, run, runner)?;
+    let reply = match (reading.expired.get().cloned(), ran) {
+        (Some((database, key)), _) => return Ok(Some(Read::ExpiredByWall { database, key })),
+        (None, Some((reply, _))) => reply,
+        (None, None) if place.is_left => return Ok(None),
+        (None, None) => nothing(slot, TOO_MUCH).reply,
+    };
+    Ok(Some(Read::Answer(Answer::Reply(reply))))
+}
+
+/// Runs commands if the verdicts on their watched keys allow it. `None` if they exceed the size limit or need
+/// the coordinator; `txn` must then be dropped.
+pub(crate) fn run_on(
+    txn: &mut Txn<'_>,
+    setting: Setting<'_>,
+    place: &mut Place<'_>,
+    (watched_in, verdicts): (u8, &[(Bytes, u128)]),
+    run: &Run,
+    runner: &mut dyn Runner,
+) -> Result<Option<(Reply, Vec<Publication>)>, EngineError> {
+    if gathered::steps(run).next().is_some() {
+        return run_steps(txn, setting, place, run, runner);
+    }
+    let (mut publications, mut reply) = (Vec::new(), ReplyWriter::default());
+    let has_texts = place.database > 0 && !Databases::load(txn, setting.spaces.sessions)?.is_dedicated();
+    let is_unchanged = |shard: &mut Shard<'_, '_>| {
+        for (key, fingerprint) in verdicts {
+            if shard.keys.fingerprint(key)? != *fingerprint {
+                return Ok(Ok(false));
+            }
+        }
+        Ok(Ok(true))
+    };
+    let mut watched = Place {
+        database: watched_in,
+        ..*place
+    };
+    let may_run = verdicts.is_empty()
+        || step(txn, &mut publications, setting, &mut watched, 0, is_unchanged)? == Ok(true);
+    if !may_run {
+        reply.nil_array();
+    } else if run.is_transaction {
+        reply.array(run.commands.len());
+    }
+    // Older nodes send scripts whose seeds differ only in their low bits, which mixing in a command's index could cancel.
+    let has_script = run
+        .commands
+        .iter()
+        .any(|command| ScriptCall::of(command).is_some());
+    let seed = if has_script { scatter(run.seed) } else { run.seed };
+    let (mut size_limit, mut sent) = (SizeLimit::new(setting.cluster_version), 0);
+    for (at, command) in run.commands.iter().enumerate().filter(|_| may_run) {
+        let (seed, published, replied) = (mix(seed, at as u64), publications.len(), reply.len());
+        let done = step(
+            txn,
+            &mut publications,
+            setting,
+            place,
+            seed,
+            |shard| match ScriptCall::of(command) {
+                Some(call) => {
+                    // A script's SELECT ends with it.
+                    let selected = shard.keys.database;
+                    script(shard, &call, has_texts, runner).inspect(|_| shard.keys.database = selected)
+                }
+                None if command
+                    .first()
+                    .is_some_and(|name| name == functions::ADD_LIBRARIES) =>
+                {
+                    add_libraries(shard, command, runner)
+                }
+                None => Ok(shard.run(command.clone()).ok_or_else(|| TOO_MUCH.to_vec())),
+            },
+        )?;
+        match done {
+            Ok(own) => reply.reply(&own),
+            Err(text) if text == TOO_MUCH && place.scope.is_none() => return Ok(None),
+            Err(text) => reply.error(&text),
+        }
+        sent += published_bytes(&publications[published..]) + reply.len() - replied;
+        if place.is_left || !size_limit.may_go_on(txn, sent, place.upkeep_left) {
+            return Ok(None);
+        }
+    }
+    Ok(size_limit
+        .fits(txn, sent, place.upkeep_left)
+        .then(|| (reply.finish(), publications)))
+}
+
+/// Runs the first step of a [`gathered`] pipeline, and further ones as long as they are small, stay in `place` and there
+/// is time. Returns like [`run_on`].
+fn run_steps(
+    txn: &mut Txn<'_>,
+    setting: Setting<'_>,
+    place: &mut Place<'_>,
+    pipeline: &Run,
+    runner: &mut dyn Runner,
+) -> Result<Option<(Reply, Vec<Publication>)>, EngineError> {
+    let (mut replies, mut publications, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for (at, (marker, words)) in gathered::steps(pipeline).enumerate() {
+        let alone = Run {
+            keys: Vec::new(),
+            commands: words.to_vec(),
+            is_transaction: marker.is_transaction,
+            watched: Vec::new(),
+            seed: mix(pipeline.seed, at as u64),
+        };
+        let (mut scratch, before) = (Txn::new(txn), *place);
+        let ran = run_on(
+            &mut scratch,
+            setting,
+            place,
+            (before.database, &[]),
+            &alone,
+            runner,
+        )?;
+        let size = |(reply, sent): &(Reply, Vec<Publication>)| {
+            scratch.bytes() + published_bytes(sent) + reply.as_bytes().len()
+        };
+        let fits =
+            |ran: &(Reply, _)| at == 0 || size(ran) <= gathered::BYTES_MAX && !commands::is_too_long(&ran.0);
+        let Some(ran) = ran.filter(fits) else {
+            if at == 0 {
+                return Ok(None);
+            }
+            *place = before;
+            break;
+        };
+        bytes += size(&ran);
+        for (row, value) in scratch.into_batch().changes {
+            txn.change(row, value);
+        }
+        replies.push(ran.0);
+        publications.extend(ran.1);
+        if bytes > gathered::BYTES_MAX || !runner.has_time() {
+            break;
+        }
+    }
+    let answer = gathered::answer(txn, setting.spaces.sessions, pipeline, &replies)?;
+    Ok(Some((answer, publications)))
+}
+
+/// The effects of commands that have done nothing, and reply with an error.
+#[must_use]
+pub fn nothing(slot: u16, error: &[u8]) -> Ran {
+    Ran {
+        slot,
+        changes: Vec::new(),
+        publications: Vec::new(),
+        reply: Reply::of(|reply| reply.error(error)),
+    }
+}
+
+/// Runs `work` on a scratch transaction, and merges its effects into `txn` and `publications` unless it is
+/// aborted.
+fn step<T>(
+    txn: &mut Txn<'_>,
+    publications: &mut Vec<Publication>,
+    setting: Setting<'_>,
+    place: &mut Place<'_>,
+    seed: u64,
+    work: impl FnOnce(&mut Shard<'_, '_>) -> Result<Result<T, Vec<u8>>, Stop>,
+) -> Result<Result<T, Vec<u8>>, EngineError> {
+    let (mut scratch, mut generations) = (Txn::new(txn), Generations::new(setting.spaces.sessions));
+    if place.scope.is_none() {
+        // Replicas store the coordinator's rows as they are, so it need not follow the shards' own stage of
+        // conversion.
+        generations = generations.with_new_encodings(setting.cluster_version >= Feature::LargeKeys.since());
+    }
+    let mut keys = Keys::for_write(
+        &mut scratch,
+        setting.spaces.data,
+        setting.time,
+        &mut generations,
+        seed,
+    );
+    if place.reading.is_some() {
+        keys.time = Time::Read(setting.time.read());
+    }
+    keys.key_events = setting.key_events;
+    keys.own_strings_from = place.own_strings_from;
+    keys.upkeep_left = place.upkeep_left;
+    keys.spans_shards = place.scope.is_none();
+    keys.clock = place.clock;
+    if place.database > 0 || keys.spans_shards {
+        keys.enter(place.database)?;
+    }
+    let mut shard = Shard {
+        scope: place.scope.filter(|_| place.database == 0),
+        seed,
+        keys,
+        setting,
+        published_bytes: 0,
+        size_limit: SizeLimit::new(setting.cluster_version),
+        is_too_much: false,
+        failure: None,
+        has_left: false,
+        missed: MissedCommands::default(),
+        reading: place.reading,
+    };
+    let done = work(&mut shard).map_err(engine_error)?;
+    shard.failure.take().map_or(Ok(()), Err)?;
+    (place.database, place.is_left) = (shard.keys.database, shard.has_left);
+    place.own_strings_from = shard.keys.own_strings_from;
+    place.upkeep_left = shard.keys.upkeep_left;
+    if shard.is_too_much
+        || !shard
+            .size_limit
+            .fits(shard.keys.txn, shard.published_bytes, place.upkeep_left)
+    {
+        return Ok(Err(TOO_MUCH.to_vec()));
+    }
+    if done.is_ok() {
+        *setting.counts.borrow_mut() += shard.keys.counts;
+        publications.append(&mut shard.keys.publications);
+        for (row, value) in scratch.into_batch().changes {
+            txn.change(row, value);
+        }
+    }
+    Ok(done)
+}
+
+fn add_libraries(
+    shard: &mut Shard<'_, '_>,
+    command: &[Bytes],
+    runner: &mut dyn Runner,
+) -> Result<Result<Reply, Vec<u8>>, Stop> {
+    match functions::add(&mut shard.keys, command, |code| runner.describe(code)) {
+        Err(Stop::Refused(failure)) => Ok(Err(failure.text().to_vec())),
+        added => added.map(Ok),
+    }
+}
+
+fn script(
+    shard: &mut Shard<'_, '_>,
+    call: &ScriptCall<'_>,
+    has_texts: bool,
+    runner: &mut dyn Runner,
+) -> Result<Result<Reply, Vec<u8>>, Stop> {
+    // A read stores no text, and runs the code by which its node has found it to be read-only.
+    let is_read = shard.reading.is_some();
+    let has_texts = has_texts && !(is_read && call.source.is_some());
+    if let Some(function) = call.function {
+        let code = match call.source {
+            _ if has_texts => functions::code_of_function(&mut shard.keys, function)?,
+            sent => sent.map(|text| functions::Code {
+                digest: call.digest.clone(),
+                text: text.clone(),
+            }),
+        };
+        return Ok(match &code {
+            Some(functions::Code { digest, text }) => {
+                runner.run(&ScriptCall { digest, ..*call }, text, shard)
+            }
+            None => Err("ERR Function not found".into()),
+        });
+    }
+    let source = match call.source {
+        Some(source) => Some(source.clone()),
+        None if has_texts && is_read => commands::stored_script(&mut shard.keys, call.digest)?,
+        None if has_texts => commands::use_script(&mut shard.keys, call.digest)?,
+        None => None,
+    };
+    let Some(source) = source else {
+        return Ok(Err(NO_SCRIPT.to_vec()));
+    };
+    if let Err(text) = runner.compile(call.digest, &source) {
+        return Ok(Err(text));
+    }
+    if has_texts && call.source.is_some() {
+        commands::keep_script(
+            &mut shard.keys,
+            call.digest,
+            &source,
+            call.mode == ScriptMode::Load,
+        )?;
+    }
+    Ok(match call.mode {
+        ScriptMode::Load | ScriptMode::Keep => Ok(Reply::of(|reply| reply.bulk(call.digest))),
+        ScriptMode::Run | ScriptMode::Read => runner.run(call, &source, shard),
+    })
+}

@@ -1,0 +1,236 @@
+//! What a running script sees of its shard, and what the shard needs of an interpreter.
+
+use std::cell::{OnceCell, RefCell};
+
+use bytes::Bytes;
+use quorate_proto::{KeyEvents, Library, Publication, Reply, ReplyWriter};
+use quorate_storage::engine::EngineError;
+
+use super::call::ScriptCall;
+use super::effects::{self, SizeLimit, UPKEEP_BYTES_MAX};
+use super::misses::MissedCommands;
+use super::scope::Scope;
+use crate::commands::{self, Receivers};
+use crate::counts::KeyCounts;
+use crate::error::Stop;
+use crate::keys::Keys;
+use crate::keys::clocks::TransactionClock;
+use crate::layout::{EntryTime, Spaces, malformed};
+
+/// The error for a write in a script that may only read.
+pub const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
+
+/// An interpreter. Its errors are the texts of error replies.
+pub trait Runner {
+    /// Checks the source of a script.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the source does not compile.
+    fn compile(&mut self, digest: &[u8], source: &[u8]) -> Result<(), Vec<u8>>;
+
+    /// Runs the code of a library, and returns what it registers.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the code raises an error or is aborted.
+    fn describe(&mut self, code: &[u8]) -> Result<Library, Vec<u8>>;
+
+    /// Runs a script or a function. An error that the script raises becomes its reply, and its writes up to
+    /// then are kept, as in Redis.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the script was aborted. None of its writes are kept.
+    fn run(
+        &mut self,
+        call: &ScriptCall<'_>,
+        source: &[u8],
+        shard: &mut Shard<'_, '_>,
+    ) -> Result<Reply, Vec<u8>>;
+
+    /// Says that the work before a round's first script is done, and does not count towards the limit on its time.
+    fn start_clock(&mut self) {}
+
+    /// Whether there is time for another script before those that have run are proposed.
+    fn has_time(&self) -> bool;
+}
+
+/// The environment in which the leader runs scripts.
+#[derive(Clone, Copy)]
+pub struct Setting<'a> {
+    /// The spaces (row prefixes) of the shard's state.
+    pub spaces: Spaces,
+    /// The time of the log entries.
+    pub time: EntryTime,
+    /// Which keyspace notifications are enabled.
+    pub key_events: KeyEvents,
+    /// The version of the cluster that is in force.
+    pub cluster_version: u16,
+    /// Counts the receivers of a message.
+    pub receivers: Receivers<'a>,
+    /// Collects the hits, misses and expired keys of the commands.
+    pub counts: &'a RefCell<KeyCounts>,
+}
+
+/// The shard as one script sees it.
+pub struct Shard<'t, 'v> {
+    /// At a shard of database 0, the keys that the script may use. The caller enforces this.
+    pub scope: Option<&'t Scope<'t>>,
+    /// The seed of the script's random numbers.
+    pub seed: u64,
+    pub(super) keys: Keys<'t, 'v>,
+    pub(super) setting: Setting<'t>,
+    pub(super) published_bytes: usize,
+    pub(super) size_limit: SizeLimit,
+    pub(super) is_too_much: bool,
+    pub(super) failure: Option<EngineError>,
+    pub(super) has_left: bool,
+    pub(super) missed: MissedCommands,
+    pub(super) reading: Option<&'t Reading>,
+}
+
+/// The state of commands that are served as a read.
+#[derive(Default)]
+pub(super) struct Reading {
+    /// The expired key that has ended the read, with its database.
+    pub(super) expired: OnceCell<(u8, Bytes)>,
+}
+
+/// Where commands run, and the state that is carried from one command to the next.
+#[derive(Clone, Copy)]
+pub(crate) struct Place<'c> {
+    /// The selected database.
+    pub(super) database: u8,
+    /// The keys that scripts may use at a shard; `None` at the coordinator.
+    pub(super) scope: Option<&'c Scope<'c>>,
+    /// At the coordinator, the times of the shards.
+    pub(super) clock: Option<&'c TransactionClock<'c>>,
+    /// Set if the commands are served as a read.
+    pub(super) reading: Option<&'c Reading>,
+    /// Whether a script has found that it needs the coordinator, or a read has met an expired key.
+    pub(super) is_left: bool,
+    /// This field and the next are copied to and from [`Keys`] for each command.
+    pub(super) own_strings_from: u64,
+    pub(super) upkeep_left: usize,
+}
+
+impl<'c> Place<'c> {
+    pub(crate) fn cross_shard(database: u8, clock: &'c TransactionClock<'c>) -> Self {
+        Self::new(database, None, Some(clock))
+    }
+
+    pub(super) fn new(
+        database: u8,
+        scope: Option<&'c Scope<'c>>,
+        clock: Option<&'c TransactionClock<'c>>,
+    ) -> Self {
+        Self {
+            database,
+            scope,
+            clock,
+            reading: None,
+            is_left: false,
+            own_strings_from: u64::MAX,
+            upkeep_left: UPKEEP_BYTES_MAX,
+        }
+    }
+}
+
+impl Shard<'_, '_> {
+    /// Runs a command for the script. `None` means that the script must be aborted.
+    pub fn call(&mut self, args: Vec<Bytes>) -> Option<Reply> {
+        // Old replicas could apply its effects, but the script would work only while this node leads.
+        match commands::too_new(&args, self.setting.cluster_version) {
+            Some(failure) => Some(Reply::of(|reply| reply.error(failure.text()))),
+            None => self.run(args),
+        }
+    }
+
+    pub(super) fn run(&mut self, mut args: Vec<Bytes>) -> Option<Reply> {
+        if self.reading.is_some()
+            && commands::find(commands::unmarked(args.first()?)).is_some_and(|spec| spec.writes)
+        {
+            return Some(Reply::of(|reply| reply.error(READ_ONLY.as_bytes())));
+        }
+        commands::count_receivers(&mut args, self.setting.receivers);
+        let (mut reply, before) = (ReplyWriter::default(), self.keys.publications.len());
+        let done = self.missed.run(&mut self.keys, &args, &mut reply);
+        if let (Err(Stop::Expired(key)), Some(reading)) = (&done, self.reading) {
+            reading.expired.get_or_init(|| (self.keys.database, key.clone()));
+            self.has_left = true;
+            return None;
+        }
+        self.failure = done.err().map(engine_error);
+        self.published_bytes += published_bytes(&self.keys.publications[before..]);
+        self.is_too_much |=
+            !self
+                .size_limit
+                .may_go_on(self.keys.txn, self.published_bytes, self.keys.upkeep_left);
+        (self.failure.is_none() && !self.is_too_much).then(|| reply.finish())
+    }
+
+    /// Records that the script reads a key, so that the client's node can track it for client-side caching.
+    pub fn tell_read(&mut self, client: u64, key: Bytes) {
+        let read = Publication::Read { client, key };
+        self.published_bytes += read.bytes();
+        self.keys.publications.push(read);
+    }
+
+    /// Whether a command needs more than this shard for another reason than the keys that it names.
+    #[must_use]
+    pub fn is_too_narrow_for(&self, args: &[Bytes]) -> bool {
+        !self.keys.spans_shards && commands::reaches_further(self.keys.database, args)
+    }
+
+    /// Hands the whole request over to the cross-shard coordinator. The script must be aborted, and its
+    /// writes are discarded.
+    pub fn leave(&mut self) {
+        assert!(!self.keys.spans_shards, "the coordinator reaches every key");
+        self.has_left = true;
+    }
+
+    /// The version of the cluster that is in force.
+    #[must_use]
+    pub fn cluster_version(&self) -> u16 {
+        self.setting.cluster_version
+    }
+
+    /// The current time, which does not advance while the script runs.
+    #[must_use]
+    pub fn now_ms(&self) -> u64 {
+        self.keys.now_ms()
+    }
+
+    /// The memory of what the script has written and published.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        effects::held_bytes(self.keys.txn) + self.published_bytes
+    }
+}
+
+impl std::fmt::Debug for Shard<'_, '_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.keys.fmt(f)
+    }
+}
+
+impl std::fmt::Debug for Setting<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Setting")
+            .field("time", &self.time)
+            .finish_non_exhaustive()
+    }
+}
+
+pub(super) fn published_bytes(publications: &[Publication]) -> usize {
+    publications.iter().map(Publication::bytes).sum()
+}
+
+/// Converts the error of a write, which can only be an engine error.
+pub(super) fn engine_error(stop: Stop) -> EngineError {
+    match stop {
+        Stop::Engine(error) => error,
+        Stop::Refused(_) | Stop::Expired(_) => malformed("table of scripts"),
+    }
+}
