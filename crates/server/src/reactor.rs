@@ -192,6 +192,7 @@ impl Reactor {
         self.adopt_users()?;
         self.check_security();
         loop {
+            let alarm_us = self.store.check_alarm(self.times.mono_us);
             let has_work = self.has_work();
             let mailbox = self.check_mailbox(!has_work);
             if mailbox == MailboxState::Closed {
@@ -201,7 +202,8 @@ impl Reactor {
             let timeout = if has_work || mailbox == MailboxState::HasMessages {
                 Duration::ZERO
             } else {
-                self.poller.until_tick()
+                let until_alarm = alarm_us.map_or(Duration::MAX, Duration::from_micros);
+                self.poller.until_tick().min(until_alarm)
             };
             let events = self.poller.poll(timeout)?;
             self.take_events(&events)?;

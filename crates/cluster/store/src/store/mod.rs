@@ -446,6 +446,13 @@ impl Store {
         self.host.read_budget.renew();
     }
 
+    /// The microseconds after which the driver must call this again, if the store waits for a time that may come before
+    /// its next tick. Once that time has come, the store [has work](Store::has_work).
+    #[inline]
+    pub fn check_alarm(&mut self, now_us: u64) -> Option<u64> {
+        self.coordinator.check_alarm(now_us)
+    }
+
     /// Whether entries wait for the next turn, so that the driver must not wait for input.
     #[must_use]
     #[inline]

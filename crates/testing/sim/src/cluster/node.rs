@@ -332,8 +332,8 @@ impl Node {
         for &worker in &turn.begin_sync {
             self.begin_sync(sim, worker);
         }
-        if let Some(descheduled_us) = turn.descheduled_us {
-            self.later(sim, descheduled_us, Due::Tick);
+        if let Some(resume_us) = turn.resume_us {
+            self.later(sim, resume_us, Due::Tick);
         }
         for &(worker, up_to) in &turn.make_durable {
             let takes_us = self.disks.durable_us(sim);

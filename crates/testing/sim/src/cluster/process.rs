@@ -316,20 +316,26 @@ impl Process {
             let number = self.rng.below(self.workers.len() as u64) as usize;
             self.workers[number].descheduled_until_us = times.mono_us + self.rng.range_log(20, tick_us);
         }
-        self.workers
-            .iter_mut()
-            .for_each(|worker| worker.store.begin_turn());
+        for worker in &mut self.workers {
+            worker.store.check_alarm(times.mono_us);
+            worker.store.begin_turn();
+        }
         turn.stop = self.work(times, &mut turn).err();
         if turn.ticked && turn.stop.is_none() {
             let mut deadlines = self.workers.iter_mut().map(|worker| &mut worker.deadlines);
             turn.stop = deadlines.find_map(|deadlines| deadlines.check(times, tick_us).err());
         }
+        let workers = self.workers.iter_mut();
+        let alarm_us = workers
+            .filter_map(|worker| worker.store.check_alarm(times.mono_us))
+            .min();
         let waiting = self
             .workers
             .iter()
             .filter(|worker| worker.has_work() || worker.store.has_backlog());
-        turn.descheduled_us = waiting
+        turn.resume_us = waiting
             .map(|worker| worker.descheduled_until_us.saturating_sub(times.mono_us))
+            .chain(alarm_us)
             .min();
         let mut counters = *self.first().counters();
         self.stores()

@@ -124,8 +124,8 @@ pub(crate) struct Turn {
     pub(crate) make_durable: Vec<(usize, BatchSeq)>,
     /// The workers that need a log sync and had none in progress.
     pub(crate) begin_sync: Vec<usize>,
-    /// The time until a descheduled worker with pending work runs again.
-    pub(crate) descheduled_us: Option<u64>,
+    /// The time until a descheduled worker with pending work runs again, or until a store's alarm.
+    pub(crate) resume_us: Option<u64>,
     /// Why the process stopped, if it did.
     pub(crate) stop: Option<Stop>,
 }

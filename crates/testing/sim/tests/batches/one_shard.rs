@@ -48,7 +48,7 @@ impl Stage {
 }
 
 fn a_write_takes_two_trips_and_a_read_one(seed: u64) -> Played {
-    let mut stage = Stage::steady(Setup::new(3), seed)?;
+    let mut stage = Stage::punctual(seed)?;
     let before = stage.coordinated();
     for (node, forwards) in [(A, 1), (B, 0), (COORDINATOR, 1)] {
         for (command, reply, commits) in [

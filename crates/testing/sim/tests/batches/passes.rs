@@ -30,7 +30,7 @@ const LINKS: u64 = 150;
 
 /// One trip for the locks, two for Prepare, one for Decide, and one to reach the coordinator from another node.
 fn a_transaction_takes_no_trip_to_confirm_clocks(seed: u64) -> Played {
-    let mut stage = Stage::steady(Setup::new(3), seed)?;
+    let mut stage = Stage::punctual(seed)?;
     stage.world.set_clocks_right();
     for (node, trips) in [(A, "5"), (COORDINATOR, "4")] {
         let ((), taken) = stage.count_trips(|stage| stage.check(node, "mset a 1 b 1", "OK"))?;
@@ -42,7 +42,7 @@ fn a_transaction_takes_no_trip_to_confirm_clocks(seed: u64) -> Played {
 /// The first answer is so slow that it cannot show the coordinator's clock to be ahead, and the votes are quick. So the
 /// batch takes the coordinator's time, by which `b` has expired, and must wait until its leader agrees within 10 ms.
 fn a_key_does_not_expire_before_the_clock_of_its_leader(seed: u64) -> Played {
-    let mut stage = Stage::steady(Setup::new(3), seed)?;
+    let mut stage = Stage::punctual(seed)?;
     stage.world.set_clocks_right();
     stage.world.jump_wall_clock(COORDINATOR, 55);
     stage.pass(200)?;

@@ -173,13 +173,17 @@ fn no_blocked_client_is_woken_by_a_tick(seed: u64) -> Played {
             stage.ask(A, "del b")?;
             let (waiter, commands) = (stage.world.connect(node).unwrap(), commands_of(waits));
             let waker = stage.world.connect((node + 1) % 3).unwrap();
-            stage.world.without_ticks(|world| {
+            let woken = stage.world.without_ticks(|world| {
                 world.say(waiter, &commands);
                 world.run_for(SECOND / 20)?;
                 world.say(waker, &commands_of(wakes));
                 world.wait_until("no blocked client is woken by a tick", SECOND / 10, |world| {
                     world.replies(waiter).len() == commands.len()
                 })
+            });
+            woken.map_err(|violation| Violation {
+                detail: format!("{waits} through node {}: {}", node + 1, violation.detail),
+                ..violation
             })?;
             assert!(
                 stage

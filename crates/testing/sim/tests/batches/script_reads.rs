@@ -24,11 +24,6 @@ scenes! {
     no_lease_is_granted_while_a_change_is_in_the_log
 }
 
-/// A cluster with one worker in each node. Among several, the simulator makes some pause for as long as a trip takes.
-fn punctual(seed: u64) -> Result<Stage, Violation> {
-    Stage::steady(Setup::new(3), seed | 1)
-}
-
 /// Loads a library whose function `version` returns this number.
 fn load(version: u32) -> String {
     let functions = [
@@ -62,7 +57,7 @@ fn trips_of(stage: &mut Stage, command: &str, reply: &str) -> Result<String, Vio
 }
 
 fn a_read_only_script_takes_the_trips_of_a_read_and_no_entry(seed: u64) -> Played {
-    let mut stage = punctual(seed)?;
+    let mut stage = Stage::punctual(seed)?;
     stage.check(A, &load(1), "library")?;
     let flagged = format!("#!lua~flags=no-writes\n{GET}");
     let digests = [
@@ -98,7 +93,7 @@ fn a_read_only_script_takes_the_trips_of_a_read_and_no_entry(seed: u64) -> Playe
 }
 
 fn a_read_only_script_follows_earlier_writes_and_delays_no_later_ones(seed: u64) -> Played {
-    let mut stage = punctual(seed)?;
+    let mut stage = Stage::punctual(seed)?;
     let look = format!("eval_ro {GET} 1 a");
     stage.check(A, &look, "nil")?;
     let slow = stage.slow_commits(SHARD_A, 50);
@@ -157,7 +152,7 @@ fn a_read_only_script_waits_for_a_prepared_batch(seed: u64) -> Played {
 }
 
 fn a_read_only_script_can_be_killed(seed: u64) -> Played {
-    let mut stage = punctual(seed)?;
+    let mut stage = Stage::punctual(seed)?;
     let look = format!("eval_ro {GET} 1 a");
     stage.check(A, &look, "nil")?;
     stage.world.set_round_us(500 * MILLISECOND);
@@ -172,7 +167,7 @@ fn a_read_only_script_can_be_killed(seed: u64) -> Played {
 }
 
 fn cached_code_costs_no_trip_after_idleness(seed: u64) -> Played {
-    let mut stage = punctual(seed)?;
+    let mut stage = Stage::punctual(seed)?;
     stage.check(A, &load(1), "library")?;
     let digest = stage.ask(A, &format!("script load {INCR}"))?;
     let calls = [format!("evalsha {digest} 1 a"), "fcall count 1 a".into()];

@@ -1,8 +1,8 @@
 //! Scripts run on the leader's uncommitted entries (rule X1 in `docs/internals/rules.md`), and locks wait only for the
 //! entries of their own slots (C2).
 
+use quorate_sim::Violation;
 use quorate_sim::script::{FilterId, MILLISECOND, MessageKind, Verdict};
-use quorate_sim::{Setup, Violation};
 
 use super::Played;
 use super::stage::{A, B, SHARD_A, SHARD_B, Sent, Stage, expect, is_raft_of};
@@ -19,11 +19,6 @@ scenes! {
     a_script_does_not_see_entries_that_another_leader_has_replaced
     a_watch_waits_for_an_uncommitted_write_although_its_script_need_not
     a_lock_waits_for_the_entries_of_its_own_slots_only
-}
-
-/// Each node has one worker. Among several, the simulator makes some pause, which would change the order of requests.
-fn stage_of(seed: u64) -> Result<Stage, Violation> {
-    Stage::steady(Setup::new(3), seed | 1)
 }
 
 /// Lets no entry of a shard be committed. Heartbeats pass, so its leader keeps its lease.
@@ -82,7 +77,7 @@ fn time_clients(stage: &mut Stage, with_scripts: usize) -> Result<u64, Violation
 }
 
 fn scripts_on_one_key_keep_up_with_plain_writes(seed: u64) -> Played {
-    let mut stage = stage_of(seed)?;
+    let mut stage = Stage::punctual(seed)?;
     stage.check(A, COUNT, "1")?;
     let plain_us = time_clients(&mut stage, 0)?;
     for with_scripts in [64, 4] {
@@ -96,7 +91,7 @@ fn scripts_on_one_key_keep_up_with_plain_writes(seed: u64) -> Played {
 }
 
 fn a_script_that_writes_nothing_waits_for_the_commit_of_what_it_has_read(seed: u64) -> Played {
-    let mut stage = stage_of(seed)?;
+    let mut stage = Stage::punctual(seed)?;
     stage.check(A, &format!("{COUNT}; {LOOK}"), "1")?;
     let (stalled, before) = (stall(&mut stage, SHARD_A), scripts_run_at(&stage, A));
     let sent = send_each(&mut stage, A, [COUNT, LOOK])?;
@@ -113,7 +108,7 @@ fn a_script_that_writes_nothing_waits_for_the_commit_of_what_it_has_read(seed: u
 
 /// Database 1 is in the shard of `b`. Long elements make each list take a generation of its own.
 fn a_script_sees_uncommitted_writes_of_every_kind(seed: u64) -> Played {
-    let mut stage = stage_of(seed)?;
+    let mut stage = Stage::punctual(seed)?;
     let long = "x".repeat(5_000);
     stage.check(B, "select 1; mset old 1 gone 1", "OK")?;
     let stalled = stall(&mut stage, SHARD_B);
@@ -141,7 +136,7 @@ fn a_script_sees_uncommitted_writes_of_every_kind(seed: u64) -> Played {
 
 /// The flush comes with the Finish of a cross-shard batch, which is in the log while the script waits.
 fn a_script_sees_an_uncommitted_flush(seed: u64) -> Played {
-    let mut stage = stage_of(seed)?;
+    let mut stage = Stage::punctual(seed)?;
     stage.check(A, &format!("set a 5; {COUNT}"), "6")?;
     let slow = stage.slow_commits(SHARD_A, 100);
     stage.check(A, "multi; flushdb; set b 1; exec", "[OK OK]")?;
@@ -153,7 +148,7 @@ fn a_script_sees_an_uncommitted_flush(seed: u64) -> Played {
 
 /// Raft takes no proposal while its leader hands over, which here never succeeds.
 fn a_script_does_not_see_a_round_that_raft_has_refused(seed: u64) -> Played {
-    let mut stage = stage_of(seed)?;
+    let mut stage = Stage::punctual(seed)?;
     stage.check(A, COUNT, "1")?;
     let stalled = stall(&mut stage, SHARD_A);
     stage.world.set_round_us(100 * MILLISECOND);
@@ -169,7 +164,7 @@ fn a_script_does_not_see_a_round_that_raft_has_refused(seed: u64) -> Played {
 }
 
 fn a_script_does_not_see_entries_that_another_leader_has_replaced(seed: u64) -> Played {
-    let mut stage = stage_of(seed)?;
+    let mut stage = Stage::punctual(seed)?;
     stage.check(A, COUNT, "1")?;
     let cut = stage.world.filter(|passing| {
         let is_cut = is_raft_of(passing, SHARD_A) && [passing.from, passing.to].contains(&A);
@@ -199,7 +194,7 @@ fn a_script_does_not_see_entries_that_another_leader_has_replaced(seed: u64) -> 
 
 /// The key gets its old value back, so that only the watch shows the change.
 fn a_watch_waits_for_an_uncommitted_write_although_its_script_need_not(seed: u64) -> Played {
-    let mut stage = stage_of(seed)?;
+    let mut stage = Stage::punctual(seed)?;
     stage.check(A, COUNT, "1")?;
     let watching = stage.send(A, &format!("watch a; multi; {COUNT}"));
     stage.reply(watching)?;
@@ -217,7 +212,7 @@ fn a_watch_waits_for_an_uncommitted_write_although_its_script_need_not(seed: u64
 
 /// `a` and `d` are in different slots of one shard. A transaction that only reads needs no commit.
 fn a_lock_waits_for_the_entries_of_its_own_slots_only(seed: u64) -> Played {
-    let mut stage = stage_of(seed)?;
+    let mut stage = Stage::punctual(seed)?;
     let read = |key| format!("multi; get {key}; get b; exec");
     stage.check(A, &format!("{COUNT}; {}", read("d")), "[nil nil]")?;
     for (write, replies) in [("incr a", ["2", "[2 nil]"]), (COUNT, ["3", "[3 nil]"])] {

@@ -89,6 +89,11 @@ impl Stage {
         Self::of(setup, seed)
     }
 
+    /// Three steady nodes with one worker each. Among several, the simulator makes some pause for as long as a trip takes.
+    pub(super) fn punctual(seed: u64) -> Result<Self, Violation> {
+        Self::steady(Setup::new(3), seed | 1)
+    }
+
     pub(super) fn of(mut setup: Setup, seed: u64) -> Result<Self, Violation> {
         setup.plan.transactions.get_or_insert_default();
         setup.plan.round_us = Some(MILLISECOND);

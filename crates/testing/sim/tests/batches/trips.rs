@@ -1,7 +1,5 @@
 //! Counts the round trips between nodes that pipelines take, through each node.
 
-use quorate_sim::Setup;
-
 use super::Played;
 use super::stage::{Stage, expect};
 
@@ -28,7 +26,7 @@ const PIPELINES: [&str; 11] = [
 const TRIPS_MAX: u64 = 8;
 
 fn a_write_takes_a_trip_to_its_leader_and_one_to_a_quorum(seed: u64) -> Played {
-    let mut stage = Stage::steady(Setup::new(3), seed)?;
+    let mut stage = Stage::punctual(seed)?;
     for (node, trips) in ["1", "2", "2"].into_iter().enumerate() {
         let ((), taken) = stage.count_trips(|stage| stage.check(node, "set a 1", "OK"))?;
         expect(&taken.to_string(), trips)?;
@@ -37,7 +35,7 @@ fn a_write_takes_a_trip_to_its_leader_and_one_to_a_quorum(seed: u64) -> Played {
 }
 
 fn a_pipeline_of_a_hundred_takes_a_few_trips(seed: u64) -> Played {
-    let mut stage = Stage::steady(Setup::new(3), seed)?;
+    let mut stage = Stage::punctual(seed)?;
     for (node, database) in [0, 1, 2].into_iter().flat_map(|node| [(node, 0), (node, 1)]) {
         let mut connection = stage.send(node, &format!("select {database}"));
         for (nth, unit) in PIPELINES.into_iter().enumerate() {

@@ -157,11 +157,11 @@ impl Batch {
         }
     }
 
-    /// Whether the batch must wait for a leader's clock to reach its time (T5). The next tick ends the wait.
+    /// Whether the batch must wait for a leader's clock to reach its time (T5).
     ///
     /// The votes need not wait: a shard in which a key was found expired is written, and so stays locked until the
     /// decision. Only a listing hides expired keys of a shard that it releases.
-    fn is_in_commit_wait(&self, now_us: u64) -> bool {
+    pub(super) fn is_in_commit_wait(&self, now_us: u64) -> bool {
         let have_all_run = || {
             self.members[self.executor.count()..]
                 .iter()

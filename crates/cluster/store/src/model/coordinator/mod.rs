@@ -68,6 +68,8 @@ pub(crate) struct Coordinator {
     ahead: ReadAhead,
     out: Outbox,
     is_due: bool,
+    /// When the batch's commit wait ends, which no message announces.
+    alarm_us: Option<u64>,
     has_ticked: bool,
     /// Set after repeated failures: no batch begins before the next tick, since it would probably fail too.
     is_paused: bool,
@@ -78,6 +80,13 @@ impl Coordinator {
     #[inline]
     pub(crate) fn is_due(&self) -> bool {
         self.is_due
+    }
+
+    /// Schedules a step if a commit wait has ended. Otherwise returns how long it still lasts.
+    #[inline]
+    pub(crate) fn check_alarm(&mut self, now_us: u64) -> Option<u64> {
+        self.is_due |= self.alarm_us.take_if(|alarm_us| *alarm_us <= now_us).is_some();
+        self.alarm_us.map(|alarm_us| alarm_us - now_us)
     }
 
     /// Reports that a replica has applied entries. Schedules a step if it is the coordinator's own.
@@ -209,6 +218,8 @@ impl Coordinator {
         while let Some(mut batch) = self.batch.take().or_else(|| self.begin(env)) {
             let parts = (&mut self.queue, &mut self.decisions, &mut self.ahead);
             let Some(end) = batch.step(env, parts, &mut self.out) else {
+                let waits = batch.is_in_commit_wait(env.times.mono_us);
+                self.alarm_us = waits.then(|| batch.executor.times_reached_us());
                 self.batch = Some(batch);
                 break;
             };
