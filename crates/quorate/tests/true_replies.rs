@@ -55,7 +55,7 @@ fn every_node_lists_and_unblocks_the_clients_of_all() {
 }
 
 #[test]
-fn a_client_gets_its_own_message_before_the_reply() {
+fn a_client_gets_its_own_message_after_the_reply() {
     for workers in ["1", "2"] {
         let cluster = Cluster::alone_with(&["--workers", workers]);
         for line in &mut [(); 2].map(|()| Line::open(&cluster, 0, 1)) {
@@ -65,8 +65,8 @@ fn a_client_gets_its_own_message_before_the_reply() {
                 "EVAL \"return redis.call('publish', 'me', 'hello')\" 0",
             ] {
                 say(line, &format!("SUBSCRIBE me\r\n{publish}\r\nUNSUBSCRIBE"));
-                assert_eq!(line.read(), "message me hello");
-                assert_eq!([line.read(), line.read()], [":1", "unsubscribe me :0"]);
+                let lines = [(); 3].map(|()| line.read());
+                assert_eq!(lines, [":1", "message me hello", "unsubscribe me :0"]);
             }
         }
     }
