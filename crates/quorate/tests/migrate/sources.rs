@@ -165,9 +165,10 @@ fn a_dump_comes_through_a_pipe_and_a_password_from_a_sloppy_file() {
 }
 
 #[test]
-#[ignore = "needs Redis 8 and the shared data"]
+#[ignore = "needs redis-server and the shared data"]
 fn an_old_stream_with_a_wrong_count_has_the_entries_that_redis_loads() {
-    let (cluster, redis) = (Cluster::alone(), Redis::start(&[]));
+    // Redis 8 refuses this file.
+    let (cluster, redis) = (Cluster::alone(), Redis::start_of("redis-server", &[]));
     let mut client = cluster.client(0);
     until("the node has streams", || {
         ask(&mut client, "XLEN none") == Reply::Int(0)

@@ -204,6 +204,7 @@ impl Node {
         let startup = Startup {
             identity: self.identity,
             process: sim.rng.next_u64(),
+            release: self.release,
             labels: sim.plan.labels_of(self.at),
             workers: sim.plan.workers[(self.at + self.life as usize) % sim.plan.workers.len()],
             machines: sim.plan.nodes + sim.plan.spares,

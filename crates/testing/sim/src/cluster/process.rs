@@ -74,6 +74,8 @@ pub(crate) struct Process {
 pub(crate) struct Startup<'a> {
     pub(crate) identity: Identity,
     pub(crate) process: u64,
+    /// The highest cluster version that the process knows.
+    pub(crate) release: u16,
     pub(crate) labels: Labels,
     pub(crate) workers: usize,
     /// How many stores the cluster may ever have.
@@ -159,7 +161,7 @@ impl Process {
             links: BTreeMap::new(),
             link_count: 0,
             unread: Vec::new(),
-            relaying: Relaying::new(startup.identity, startup.process),
+            relaying: Relaying::new(startup.identity, startup.process, startup.release),
             counters: Counters::default(),
             notes,
             has_unlisted_damage,

@@ -4,7 +4,7 @@
 //! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
-use quorate_proto::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, CircuitHello, CircuitMessage, PeerMessage};
+use quorate_proto::{CLUSTER_VERSION_MIN, CircuitHello, CircuitMessage, PeerMessage};
 use quorate_storage::{Identity, StoreId};
 use quorate_store::Input;
 use quorate_transport::{Channel, Circuits, DirectLinks, PeerEvent};
@@ -13,6 +13,7 @@ pub(crate) struct Relaying {
     pub(crate) circuits: Circuits,
     identity: Identity,
     process: u64,
+    release: u16,
     /// Circuit messages that wait for the next event-loop turn, each with its last hop.
     arrived: Vec<(StoreId, CircuitMessage)>,
 }
@@ -21,6 +22,7 @@ pub(crate) struct Relaying {
 struct Links<F> {
     identity: Identity,
     process: u64,
+    release: u16,
     knows: F,
 }
 
@@ -29,7 +31,7 @@ impl<F: FnMut(Identity) -> bool> DirectLinks for Links<F> {
         CircuitHello {
             incarnation: self.identity.incarnation,
             process: self.process,
-            versions: (CLUSTER_VERSION_MIN, CLUSTER_VERSION_MAX),
+            versions: (CLUSTER_VERSION_MIN, self.release),
             client_address: Bytes::new(),
             http_address: Bytes::new(),
             settings: Bytes::new(),
@@ -50,11 +52,12 @@ impl<F: FnMut(Identity) -> bool> DirectLinks for Links<F> {
 }
 
 impl Relaying {
-    pub(super) fn new(identity: Identity, process: u64) -> Self {
+    pub(super) fn new(identity: Identity, process: u64, release: u16) -> Self {
         Self {
             circuits: Circuits::new(identity.store, process),
             identity,
             process,
+            release,
             arrived: Vec::new(),
         }
     }
@@ -98,6 +101,7 @@ impl Relaying {
         let mut links = Links {
             identity: self.identity,
             process: self.process,
+            release: self.release,
             knows,
         };
         let mut events = Vec::new();

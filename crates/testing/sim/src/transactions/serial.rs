@@ -16,7 +16,7 @@ use crate::violation::Violation;
 pub(super) const SERIALIZABLE: &str = "transactions are strictly serializable";
 
 /// The search gives up after this many states.
-const STATES_MAX: usize = 300_000;
+const STATES_MAX: usize = 1_500_000;
 
 /// A command, as its client knows it.
 #[derive(Clone, Debug)]
