@@ -11,7 +11,7 @@ pub const CLUSTER_VERSION_MIN: u16 = 1;
 
 /// The newest cluster version that this build supports. It is also its newest peer protocol version, which is how other
 /// nodes learn what it supports.
-pub const CLUSTER_VERSION_MAX: u16 = 14;
+pub const CLUSTER_VERSION_MAX: u16 = 15;
 
 /// A feature that requires a minimum cluster version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -99,6 +99,12 @@ pub enum Feature {
     ReadOnlyScripts,
     /// Shards filter the keys that a cross-shard transaction lists, and send what its commands are likely to read.
     FetchesAtShards,
+    /// Shards keep their logs for an archive, and hand them out.
+    Archives,
+    /// Expired keys and deleted collections are removed as fast as their backlog demands.
+    SweepsByBacklog,
+    /// Stores report how fast their disks are, and the controller compares them.
+    DiskHealth,
 }
 
 impl Feature {
@@ -146,6 +152,7 @@ impl Feature {
             | Feature::OneShardCommands
             | Feature::ReadOnlyScripts
             | Feature::FetchesAtShards => 14,
+            Feature::Archives | Feature::SweepsByBacklog | Feature::DiskHealth => 15,
         }
     }
 }
