@@ -142,7 +142,7 @@ pub trait FastPath {
     /// The answer, if the leader is here and has it at once.
     fn read(&mut self, times: Times, stream: u64, slot: u16, query: &Query) -> Option<Answer>;
     /// Returns whether the write was taken. If so, its outcome is reported under `id`, like that of any request, and
-    /// the operation is moved out of `body`.
+    /// `body` must not be used any more.
     fn write(
         &mut self,
         times: Times,

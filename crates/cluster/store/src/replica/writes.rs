@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 
 use quorate_model_common::sessions::OpenSession;
 use quorate_proto::{
-    Command, Commands, Feature, ForwardBody, Op, Outcome, PlainSet, SessionWrite, UnknownReason,
+    Command, Commands, Expiry, Feature, ForwardBody, Op, Outcome, PlainSet, SessionWrite, UnknownReason,
 };
 use quorate_raft::{Entry, Index, Payload, ProposeError, StepError, Term};
 use quorate_storage::StoreId;
@@ -116,12 +116,12 @@ impl Replica {
     }
 
     /// Like [`Self::take_write`], for a [`PlainSet`] of a key in `slot`, if [`Self::can_batch_set`] holds.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn take_set(
         &mut self,
         host: &mut Host,
         times: Times,
-        (slot, op): (u16, Op),
+        (slot, mut set): (u16, PlainSet<'_>),
         ticket: Ticket,
         deadline_us: u64,
     ) {
@@ -131,10 +131,11 @@ impl Replica {
             .writes
             .new
             .make_room((stamp_ms, Some(stamp_ms - times.wall_ms)), Some(1));
-        let (model, mut shard) = self.lend();
-        shard.unproposed = entries_before;
-        let op = model.propose(&shard, op, times.wall_ms);
-        let set = PlainSet::of(&op).expect("it is a plain SET");
+        set.expiry = (set.expiry).map(|expiry| Expiry::At(expiry.absolute_ms(times.wall_ms)));
+        let index = Index(self.raft.last_index().0 + entries_before as u64).next();
+        if let Some(sequencer) = self.model.sequencer_mut() {
+            sequencer.set_proposed(slot, set.key, index, self.applied.index);
+        }
         if self.writes.new.add_set((slot, set), ticket, deadline_us) {
             // The batch counts as one write when it is proposed.
             self.load.serve(1);

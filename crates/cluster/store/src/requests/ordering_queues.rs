@@ -178,7 +178,7 @@ impl OrderingQueues {
     }
 
     /// If a new write may be sent to `to` now, records it as in flight and returns true.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn try_write(&mut self, ticket: &Ticket, to: StoreId) -> bool {
         let queue = self.get_or_create(ticket.ordering_queue);
         let may_send =

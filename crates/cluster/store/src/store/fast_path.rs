@@ -44,13 +44,17 @@ impl Store {
         !must_wait
     }
 
-    /// Whether the leader at `at` may put a write into its log now. Small writes have no key that is too long.
+    /// Whether nothing keeps the leader at `at` from putting a write into its log now.
     #[inline(always)]
-    fn may_write(&mut self, times: Times, at: usize, op: &mut Op) -> bool {
-        if model::weight_in_shared_entry(op).is_none()
-            || self.host.health.may_lack_space()
-            || self.shards[at].intercepts_write(op)
-        {
+    fn may_write(&self, at: usize, op: &Op) -> bool {
+        let must_wait = self.host.health.may_lack_space() || self.shards[at].intercepts_write(op);
+        !must_wait
+    }
+
+    /// Whether the write is small, and so has no key that is too long, and its model admits it at once.
+    #[inline(always)]
+    fn is_admitted(&mut self, times: Times, at: usize, op: &mut Op) -> bool {
+        if model::weight_in_shared_entry(op).is_none() {
             return false;
         }
         let (mut parts, ..) = self.parts();
@@ -60,6 +64,7 @@ impl Store {
 
     /// Like [`FastPath::write`], but never packs a SET with others. The write's key changes are then reported under its
     /// `id`, which a client that tracks keys needs.
+    #[inline(never)]
     pub(super) fn write_at_leader(
         &mut self,
         times: Times,
@@ -80,7 +85,8 @@ impl Store {
         let target = Target::Slot(slot);
         if let ForwardBody::Write(op) = body
             && is_accepted
-            && self.may_write(times, at, op)
+            && self.may_write(at, op)
+            && self.is_admitted(times, at, op)
             && let Some(ticket) =
                 self.requests
                     .write_here(&self.host, id, OrderingQueueKey { stream, target })
@@ -161,17 +167,16 @@ impl FastPath for Store {
         let target = Target::Slot(slot);
         let deadline_us = times.mono_us.saturating_add(u64::from(timeout_ms) * 1000);
         if let ForwardBody::Write(op) = body
-            && PlainSet::of(op).is_some()
+            && let Some(set) = PlainSet::of(op)
             && let Some(at) = self.leader_at(self.shards.place_of_slot(slot))
             && self.shards[at].descriptor().has_slot(slot)
             && self.shards[at].can_batch_set(&self.host, deadline_us)
-            && self.may_write(times, at, op)
+            && self.may_write(at, op)
             && let Some(ticket) =
                 self.requests
                     .write_here(&self.host, id, OrderingQueueKey { stream, target })
         {
-            let set = (slot, std::mem::replace(op, Op::Noop));
-            self.shards[at].take_set(&mut self.host, times, set, ticket, deadline_us);
+            self.shards[at].take_set(&mut self.host, times, (slot, set), ticket, deadline_us);
             return true;
         }
         self.write_at_leader(times, id, stream, slot, body, timeout_ms)

@@ -40,9 +40,17 @@ impl ClientSession {
     }
 
     /// Completes the requests that the pipeline has refused, or has sent as steps of a gathered pipeline.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn take_ended(&mut self, ctx: &mut ClientContext<'_>) {
-        while let Some((id, outcome)) = self.pipeline.next_ended() {
+        while self.pipeline.has_ended() {
+            self.take_next_ended(ctx);
+        }
+    }
+
+    /// Not inlined, because most commands have no such outcome.
+    #[inline(never)]
+    fn take_next_ended(&mut self, ctx: &mut ClientContext<'_>) {
+        if let Some((id, outcome)) = self.pipeline.next_ended() {
             self.take_outcome(id, outcome, ctx);
             self.drain();
         }

@@ -35,8 +35,8 @@ fn new_counts(txn: &Txn<'_>, spaces: Spaces) -> Result<Vec<Change>, EngineError>
     let is_key = |row: &[u8]| {
         row[0] == DATA && row[1..HEADER_BYTES] == spaces.data.0.to_be_bytes() || row[0] == unsharded::KEY
     };
-    let keys = changes.iter().map(|(row, _)| &row[..]).filter(|row| is_key(row));
-    let mut known = peek_counts(beneath, keys, |value| {
+    let rows = changes.iter().map(|(row, _)| &row[..]);
+    let mut known = peek_counts(beneath, rows, is_key, |value| {
         is_lasting_string(value).then_some(Count::LASTING)
     });
     for (row, value) in changes {
@@ -76,20 +76,24 @@ fn new_counts(txn: &Txn<'_>, spaces: Spaces) -> Result<Vec<Change>, EngineError>
     Ok(rows)
 }
 
-/// The count of each of these rows, as far as the engine and `decode` can tell cheaply. A missing row counts as zero.
+/// The count of each wanted row, as far as the engine and `decode` can tell cheaply. A missing row counts as zero.
 /// For few rows the result is empty.
 fn peek_counts<'a>(
     view: &dyn View,
-    rows: impl Iterator<Item = &'a [u8]> + Clone,
+    rows: impl ExactSizeIterator<Item = &'a [u8]>,
+    is_wanted: impl Fn(&[u8]) -> bool,
     decode: impl Fn(&[u8]) -> Option<Count>,
 ) -> vec::IntoIter<Option<Count>> {
     let mut known = Vec::new();
-    if rows.clone().nth(PEEKED_MIN - 1).is_some() {
-        let rows: Vec<_> = rows.collect();
-        known.resize(rows.len(), None);
-        view.peek(&rows, &mut |at, value| {
-            known[at] = value.map_or(Some(Count::ZERO), &decode);
-        });
+    if rows.len() >= PEEKED_MIN {
+        let mut wanted = Vec::with_capacity(rows.len());
+        wanted.extend(rows.filter(|row| is_wanted(row)));
+        if wanted.len() >= PEEKED_MIN {
+            known.resize(wanted.len(), None);
+            view.peek(&wanted, &mut |at, value| {
+                known[at] = value.map_or(Some(Count::ZERO), &decode);
+            });
+        }
     }
     known.into_iter()
 }
@@ -108,9 +112,8 @@ pub(super) fn add(
         .map(|keys| place(&keys[0]))
         .map(|(location, bucket)| row_of(location, bucket, &[]))
         .collect();
-    let mut known = peek_counts(view, bucket_rows.iter().map(|row| &row[..]), |value| {
-        Count::decode(value).ok()
-    });
+    let wanted = bucket_rows.iter().map(|row| &row[..]);
+    let mut known = peek_counts(view, wanted, |_| true, |value| Count::decode(value).ok());
     let mut bucket_rows = bucket_rows.into_iter();
     for keys in keys.chunk_by(|one, next| place(one).0 == place(next).0) {
         let (location, _) = place(&keys[0]);

@@ -23,6 +23,15 @@ pub(super) const MUTANTS: &[Mutant] = &[
         ..BASE
     },
     Mutant {
+        name: "read-passes-a-batched-set",
+        breaks: "R8: a read overtakes a SET of its key that took the fast path",
+        check: "a read on the fast path follows",
+        file: "crates/cluster/store/src/model/redis/sequencer.rs",
+        original: "`self.logged.add(key, index.0, applied.0)`;",
+        replacement: "()",
+        ..BASE
+    },
+    Mutant {
         name: "fast-read-passes-a-logged-write",
         breaks: "R8: a read on the fast path overtakes a write to its key that is in the log",
         check: "a read on the fast path follows",

@@ -55,6 +55,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         area: "outcomes",
+        name: "batched-set-leaves-a-watch",
+        breaks: "V2: an EXEC is judged before a SET of its watched key is applied",
+        suite: "holds",
+        check: "a set in a shared entry breaks",
+        file: "crates/cluster/store/src/model/redis/sequencer.rs",
+        original: "`self.watches.doubt(key, index.0)`;",
+        replacement: "()",
+    },
+    Mutant {
+        area: "outcomes",
         name: "sets-bundled-behind-a-split",
         breaks: "a SET is refused because a split takes away the key of another, and a later write overtakes it",
         suite: "holds",

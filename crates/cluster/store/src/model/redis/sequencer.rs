@@ -126,6 +126,16 @@ impl Sequencer {
         }
     }
 
+    /// Like [`Sequencer::proposed`], for a plain SET that goes into the log at `index`.
+    #[inline]
+    pub(crate) fn set_proposed(&mut self, slot: u16, key: &[u8], index: Index, applied: Index) {
+        self.logged.add(key, index.0, applied.0);
+        self.logged_slots.add_slot(slot, index);
+        if !self.watches.is_empty() {
+            self.watches.doubt(key, index.0);
+        }
+    }
+
     /// R8: the index of the last unapplied entry that writes a key of this read.
     #[inline]
     pub(crate) fn logged_write(&self, query: &Query, applied: Index) -> Option<Index> {

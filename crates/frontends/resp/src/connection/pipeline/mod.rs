@@ -385,7 +385,7 @@ impl Pipeline {
     }
 
     /// Records the final outcome of a request.
-    #[inline]
+    #[inline(always)]
     fn end(&mut self, replies: &mut ReplyQueue, entry_id: u32, outcome: &ClientOutcome) {
         if let Some(footprint) = self.forget(replies, entry_id)
             && footprint.writes
@@ -400,6 +400,12 @@ impl Pipeline {
         let footprint = replies.swap_footprint(entry_id, None)?;
         self.barriers -= usize::from(footprint.is_barrier());
         Some(footprint)
+    }
+
+    /// Whether [`Pipeline::next_ended`] has something.
+    #[inline]
+    pub(crate) fn has_ended(&self) -> bool {
+        !self.ended.is_empty()
     }
 
     /// Takes the next final outcome that has not come from the store.

@@ -29,6 +29,13 @@ impl WrittenSlots {
     }
 
     #[inline]
+    pub(crate) fn add_slot(&mut self, slot: u16, index: Index) {
+        if let Some(by_slot) = &mut self.by_slot {
+            by_slot.insert(slot, index);
+        }
+    }
+
+    #[inline]
     pub(crate) fn add(&mut self, op: &Op, index: Index) {
         let Some(by_slot) = &mut self.by_slot else {
             return;
