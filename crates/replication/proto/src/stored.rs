@@ -6,8 +6,8 @@ use quorate_request::Span;
 
 use crate::codec::{DecodeError, Reader, Wire, only};
 use crate::{
-    Admission, Config, Delta, Epoch, FirstRegion, FirstState, Membership, Moment, Recovery, SafePoint,
-    Service, ShardInfo, StoreRecord, Users,
+    Admission, ArchiveAnswer, ArchiveRecord, Config, Copies, Delta, Epoch, FirstRegion, FirstState,
+    Membership, Moment, Recovery, SafePoint, Service, ShardInfo, StoreRecord, Users,
 };
 
 /// The version of these encodings that this build writes, and the newest that it reads.
@@ -54,4 +54,7 @@ stored! {
     Membership: "membership", encode_membership, decode_membership;
     Moment: "moment of a backup", encode_moment, decode_moment;
     ShardInfo: "shard description", encode_shard_info, decode_shard_info;
+    ArchiveRecord: "record of an archive", encode_archive_record, decode_archive_record;
+    ArchiveAnswer: "answer to an archiver", encode_archive_answer, decode_archive_answer;
+    Copies: "age of the copies", encode_copies, decode_copies;
 }

@@ -1,0 +1,169 @@
+//! Archives: what an archiver asks of the shards, and the records that it stores.
+//!
+//! An archive holds a *base* of each shard, which is its state as a Raft snapshot carries it, and the committed entries
+//! after that. Archives keep [`ArchiveRecord`]s in this encoding for years, so read `docs/internals/formats-archive.md`
+//! before changing them.
+
+use bytes::Bytes;
+use quorate_raft::{Entry, Index, SnapshotMeta, Term};
+use quorate_request::Span;
+use quorate_storage::{ClusterId, ShardId};
+
+use crate::codec::{Fixed, wire};
+use crate::{BackupStep, Epoch, FirstRegion, Membership};
+
+wire! {
+    /// An item of an archive. Their order matters.
+    #[derive(Clone, PartialEq, Debug)]
+    pub enum ArchiveRecord {
+        /// Begins a base. It counts once its last [`ArchiveRecord::Rows`] has followed, and is abandoned if the shard
+        /// gets another base before that. Any other records may come in between, also the shard's own entries.
+        Base(Box<Base>) = 1,
+        /// The next rows of the shard's newest base.
+        Rows {
+            /// The base's shard.
+            shard: ShardId,
+            /// Rows as in a [`SnapshotChunk`](crate::SnapshotChunk), for [`decode_pairs`](crate::decode_pairs).
+            pairs: Bytes,
+            /// Whether the base is whole with these.
+            is_last: bool,
+        } = 2,
+        /// Committed entries, without a gap. They follow the shard's previous entries. The first ones, and the first
+        /// after a [`ArchiveRecord::Break`], follow its base, or the first state that an archived split has given it.
+        Entries {
+            /// The shard.
+            shard: ShardId,
+            /// At least one entry.
+            entries: Vec<Entry>,
+        } = 3,
+        /// What is archived of this shard does not continue: its log was gone, or a forced recovery has changed or
+        /// removed it. It counts up to the last [`ArchiveRecord::Complete`], and later only from a new base.
+        Break {
+            /// The shard.
+            shard: ShardId,
+        } = 4,
+        /// The records so far have every write, in any shard, that was acknowledged before `until_ms`.
+        Complete {
+            /// The time since which that holds without a break. All bases that are needed from then on are older.
+            since_ms: u64 as Fixed,
+            /// The newest time that can be restored, in milliseconds since the Unix epoch.
+            until_ms: u64 as Fixed,
+            /// A timestamp from before the shards were read, so all prewrites of transactions that commit at or below it
+            /// are archived. 0 if the key space `txn` was not known to exist.
+            timestamp: u64,
+        } = 5,
+        /// The users, as a backup holds them. Written with each checkpoint and after each change.
+        Users {
+            /// When they were read.
+            wall_ms: u64 as Fixed,
+            /// The reply to `QUORATE USERS DUMP`.
+            dump: Bytes,
+        } = 6,
+    }
+
+    /// The state of a shard after one entry of its log, except for the rows.
+    #[derive(Clone, PartialEq, Debug)]
+    pub struct Base {
+        /// The shard.
+        pub shard: ShardId,
+        /// The last entry that was applied, and the Raft configuration.
+        pub meta: SnapshotMeta,
+        /// The shard's epoch.
+        pub epoch: Epoch,
+        /// Its slots or keys.
+        pub span: Span,
+        /// Its replicas and their stores.
+        pub membership: Membership,
+        /// The shard's time: the highest stamp of its entries.
+        pub stamp_ms: u64 as Fixed,
+        /// The leader's wall clock when the state was taken. 0 for the empty state with which a key space begins.
+        pub wall_ms: u64 as Fixed,
+    }
+
+    /// What an archiver asks a shard's leader. Every step is safe to retry.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum ArchiveQuery {
+        /// Reads the applied entries after this one. Answers an [`ArchiveAnswer::Log`], or Nil if the log has no such
+        /// entry.
+        Log {
+            /// The index of the last entry that the archive has.
+            index: Index,
+            /// Its term.
+            term: Term,
+        } = 1,
+        /// Reads a base from a view, like a backup. Opening answers an [`ArchiveAnswer::Opened`], and a page holds rows.
+        Base(BackupStep) = 2,
+    }
+
+    /// The content of a bulk answer to an archiver.
+    #[derive(Clone, PartialEq, Debug)]
+    pub enum ArchiveAnswer {
+        /// A part of a shard's log.
+        Log(Box<LogPage>) = 1,
+        /// A view was opened.
+        Opened {
+            /// The view's number.
+            view: i64,
+            /// What it shows.
+            base: Box<Base>,
+        } = 2,
+        /// The data shards that a node knows of.
+        Shards {
+            /// The node's cluster.
+            cluster: ClusterId,
+            /// Their ids.
+            shards: Vec<ShardId>,
+        } = 3,
+        /// The key spaces that were made on demand, as the controller has recorded their first shards.
+        KeySpaces(Vec<FirstRegion>) = 4,
+    }
+
+    /// Applied entries of a shard, and the shard as its leader has applied it.
+    #[derive(Clone, PartialEq, Debug)]
+    pub struct LogPage {
+        /// The next entries, if there are any.
+        pub entries: Vec<Entry>,
+        /// The shard's epoch.
+        pub epoch: Epoch,
+        /// Its slots or keys.
+        pub span: Span,
+        /// The bits of the [`UnsplittableSet`](crate::UnsplittableSet) that it has given to dedicated shards.
+        pub given_away: u16,
+        /// No write after these entries was acknowledged before this time of the leader's wall clock. `None` if more
+        /// entries are applied than fit the page.
+        pub complete_ms: Option<u64>,
+    }
+
+    /// How recent the copies of the cluster's data are, as the tools that make them have reported. Times are in
+    /// milliseconds since the Unix epoch.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+    pub struct Copies {
+        /// Set while the cluster has an archive.
+        pub archive: Option<ArchiveProgress>,
+        /// When the last complete backup was taken.
+        pub backup_ms: Option<u64>,
+    }
+
+    /// How far an archive has come.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct ArchiveProgress {
+        /// The newest time that can be restored, or when the archive was begun if there is none yet. The shards keep the
+        /// entries after it.
+        pub time_ms: u64 as Fixed,
+        /// Whether any time can be restored.
+        pub is_restorable: bool,
+    }
+
+    /// A change of the [`Copies`].
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub enum CopyReport {
+        /// An archiver has begun. Counts only if the cluster has no archive that can be restored.
+        ArchiveBegun = 1,
+        /// The archive can be restored up to this time.
+        Archived(u64) = 2,
+        /// The cluster has no archive any more.
+        ArchiveEnded = 3,
+        /// A backup is complete.
+        BackedUp = 4,
+    }
+}
