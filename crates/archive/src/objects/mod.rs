@@ -1,0 +1,206 @@
+//! Named objects that are written once, in a directory or an S3 bucket. Failed requests are retried here, so every
+//! error that leaves this module is final.
+
+mod directory;
+mod s3;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use tokio::task::JoinError;
+
+use crate::Error;
+use directory::Directory;
+use s3::Bucket;
+pub use s3::S3Options;
+
+/// How long a request is retried by default. It is short, so that a wrong endpoint is reported at once.
+const RETRY_FOR: Duration = Duration::from_secs(3);
+/// An attempt that timed out has used up the time for retries, and still deserves some.
+const ATTEMPTS_MIN: u32 = 3;
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
+
+/// The storage of one archive. Names are relative to the archive, with `/` between folders.
+#[derive(Clone)]
+pub(crate) struct Objects {
+    backend: Backend,
+    pub(crate) retry_for: Duration,
+}
+
+#[derive(Clone)]
+enum Backend {
+    Directory(Directory),
+    S3(Arc<Bucket>),
+}
+
+/// Why one attempt has failed.
+enum Fault {
+    /// It may work later: a timeout, a server's error, a full disk.
+    Transient(String),
+    /// A retry would not help: access is denied, or the bucket is gone.
+    Permanent(String),
+}
+
+impl Objects {
+    pub(crate) fn directory(path: &Path) -> Self {
+        Self {
+            backend: Backend::Directory(Directory::new(path)),
+            retry_for: RETRY_FOR,
+        }
+    }
+
+    pub(crate) fn s3(bucket: &str, prefix: &str, options: &S3Options) -> Result<Self, Error> {
+        Ok(Self {
+            backend: Backend::S3(Arc::new(Bucket::new(bucket, prefix, options)?)),
+            retry_for: RETRY_FOR,
+        })
+    }
+
+    /// Makes the archive's directory if it is absent. A bucket must exist.
+    pub(crate) async fn prepare(&self) -> Result<(), Error> {
+        let Backend::Directory(directory) = &self.backend else {
+            return Ok(());
+        };
+        self.retry("make", "the directory", || directory.prepare()).await
+    }
+
+    /// Deletes the unfinished files that earlier writers have left. Uploads to a bucket leave none.
+    pub(crate) async fn delete_unfinished(&self) -> Result<(), Error> {
+        let Backend::Directory(directory) = &self.backend else {
+            return Ok(());
+        };
+        self.retry("delete", "unfinished files", || directory.delete_unfinished())
+            .await
+    }
+
+    pub(crate) async fn get(&self, name: &str) -> Result<Option<Bytes>, Error> {
+        self.retry("read", name, || self.backend.get(name)).await
+    }
+
+    pub(crate) async fn exists(&self, name: &str) -> Result<bool, Error> {
+        self.retry("find", name, || self.backend.exists(name)).await
+    }
+
+    /// Writes an object, atomically and durably, unless the name is taken. Returns whether it has.
+    pub(crate) async fn create(&self, name: &str, object: &Bytes) -> Result<bool, Error> {
+        self.retry("write", name, || self.backend.create(name, object))
+            .await
+    }
+
+    /// Like [`Objects::create`], but returns whether the name has these bytes afterwards. So an attempt whose answer
+    /// was lost is not mistaken for another writer's.
+    pub(crate) async fn claim(&self, name: &str, object: &Bytes) -> Result<bool, Error> {
+        let attempt = || async move {
+            if self.backend.create(name, object).await? {
+                return Ok(true);
+            }
+            match self.backend.get(name).await? {
+                Some(found) => Ok(found == *object),
+                None => Err(Fault::Transient("another write of it is under way".to_owned())),
+            }
+        };
+        self.retry("write", name, attempt).await
+    }
+
+    /// The names of the objects and folders directly in a folder, without that folder's name.
+    pub(crate) async fn list(&self, folder: &str) -> Result<Vec<String>, Error> {
+        let shown = if folder.is_empty() { "the archive" } else { folder };
+        self.retry("list", shown, || self.backend.list(folder)).await
+    }
+
+    /// The names in a folder that are numbers of this many digits, in ascending order.
+    pub(crate) async fn list_numbers(&self, folder: &str, digits: usize) -> Result<Vec<u64>, Error> {
+        let mut names = self.list(folder).await?;
+        names.retain(|name| name.len() == digits && name.bytes().all(|byte| byte.is_ascii_digit()));
+        names.sort_unstable();
+        Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
+    }
+
+    /// Deletes an object if it exists.
+    pub(crate) async fn delete(&self, name: &str) -> Result<(), Error> {
+        self.retry("delete", name, || self.backend.delete(name)).await
+    }
+
+    /// Deletes a folder if it is empty.
+    pub(crate) async fn delete_folder(&self, name: &str) -> Result<(), Error> {
+        self.retry("delete", name, || self.backend.delete_folder(name))
+            .await
+    }
+
+    async fn retry<T, F>(&self, verb: &str, name: &str, attempt: impl Fn() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Fault>>,
+    {
+        let (begun, mut backoff, mut attempts) = (Instant::now(), BACKOFF_MIN, 0);
+        loop {
+            attempts += 1;
+            match attempt().await {
+                Ok(value) => return Ok(value),
+                Err(Fault::Transient(cause))
+                    if attempts < ATTEMPTS_MIN || begun.elapsed() < self.retry_for =>
+                {
+                    tracing::warn!(error = %cause, "cannot {verb} {name}; trying again");
+                }
+                Err(Fault::Transient(cause) | Fault::Permanent(cause)) => {
+                    let action = format!("{verb} {name}");
+                    return Err(Error::Storage { action, cause });
+                }
+            }
+            tokio::time::sleep(backoff).await;
+            backoff = BACKOFF_MAX.min(backoff * 2);
+        }
+    }
+}
+
+impl Backend {
+    async fn get(&self, name: &str) -> Result<Option<Bytes>, Fault> {
+        match self {
+            Self::Directory(directory) => directory.get(name).await,
+            Self::S3(bucket) => bucket.get(name).await,
+        }
+    }
+
+    async fn exists(&self, name: &str) -> Result<bool, Fault> {
+        match self {
+            Self::Directory(directory) => directory.exists(name).await,
+            Self::S3(bucket) => bucket.exists(name).await,
+        }
+    }
+
+    async fn create(&self, name: &str, object: &Bytes) -> Result<bool, Fault> {
+        match self {
+            Self::Directory(directory) => directory.create(name, object.clone()).await,
+            Self::S3(bucket) => bucket.create(name, object.clone()).await,
+        }
+    }
+
+    async fn list(&self, folder: &str) -> Result<Vec<String>, Fault> {
+        match self {
+            Self::Directory(directory) => directory.list(folder).await,
+            Self::S3(bucket) => bucket.list(folder).await,
+        }
+    }
+
+    async fn delete(&self, name: &str) -> Result<(), Fault> {
+        match self {
+            Self::Directory(directory) => directory.delete(name).await,
+            Self::S3(bucket) => bucket.delete(name).await,
+        }
+    }
+
+    async fn delete_folder(&self, name: &str) -> Result<(), Fault> {
+        match self {
+            Self::Directory(directory) => directory.delete_folder(name).await,
+            // In S3 a folder ends with its last object.
+            Self::S3(_) => Ok(()),
+        }
+    }
+}
+
+/// The result of a task that nobody has aborted. Its panic goes on in the caller.
+pub(crate) fn joined<T>(result: Result<T, JoinError>) -> T {
+    result.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+}
