@@ -4,6 +4,8 @@
 //! after that. Archives keep [`ArchiveRecord`]s in this encoding for years, so read `docs/internals/formats-archive.md`
 //! before changing them.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use quorate_raft::{Entry, Index, SnapshotMeta, Term};
 use quorate_request::Span;
@@ -37,20 +39,18 @@ wire! {
             entries: Vec<Entry>,
         } = 3,
         /// What is archived of this shard does not continue: its log was gone, or a forced recovery has changed or
-        /// removed it. It counts up to the last [`ArchiveRecord::Complete`], and later only from a new base.
+        /// removed it. No later time can be restored until a new checkpoint is whole.
         Break {
             /// The shard.
             shard: ShardId,
         } = 4,
-        /// The records so far have every write, in any shard, that was acknowledged before `until_ms`.
+        /// Ends a *round*, in which the logs of all shards were read. Times are by the archiver's clock, in milliseconds
+        /// since the Unix epoch, and never fall.
         Complete {
-            /// The time since which that holds without a break. All bases that are needed from then on are older.
-            since_ms: u64 as Fixed,
-            /// The newest time that can be restored, in milliseconds since the Unix epoch.
-            until_ms: u64 as Fixed,
-            /// A timestamp from before the shards were read, so all prewrites of transactions that commit at or below it
-            /// are archived. 0 if the key space `txn` was not known to exist.
-            timestamp: u64,
+            /// The records so far have every entry that any shard had applied at this time.
+            begun_ms: u64 as Fixed,
+            /// They were all read before this time.
+            ended_ms: u64 as Fixed,
         } = 5,
         /// The users, as a backup holds them. Written with each checkpoint and after each change.
         Users {
@@ -113,6 +113,8 @@ wire! {
             cluster: ClusterId,
             /// Their ids.
             shards: Vec<ShardId>,
+            /// The number of the last change of the users.
+            users: u64,
         } = 3,
         /// The key spaces that were made on demand, as the controller has recorded their first shards.
         KeySpaces(Vec<FirstRegion>) = 4,
@@ -129,9 +131,47 @@ wire! {
         pub span: Span,
         /// The bits of the [`UnsplittableSet`](crate::UnsplittableSet) that it has given to dedicated shards.
         pub given_away: u16,
-        /// No write after these entries was acknowledged before this time of the leader's wall clock. `None` if more
-        /// entries are applied than fit the page.
-        pub complete_ms: Option<u64>,
+        /// The last entry that it has applied. That is later than the last of `entries` if the page is full.
+        pub applied: Index,
+    }
+
+    /// Where an archiver resumes. Each piece of an archive ends with this.
+    #[derive(Clone, PartialEq, Eq, Debug, Default)]
+    pub struct ArchiveState {
+        /// The shards whose logs are followed.
+        pub cursors: BTreeMap<ShardId, ArchiveCursor>,
+        /// The shards that archived splits name and that have no cursor yet, each with its parent.
+        pub children: BTreeMap<ShardId, ShardId>,
+        /// The checkpoint whose bases are being read.
+        pub checkpoint: Option<NextCheckpoint>,
+        /// The time since which the records have no break. `None` until a checkpoint is whole.
+        pub since_ms: Option<u64>,
+        /// When the last complete round began.
+        pub begun_ms: u64,
+        /// When it ended.
+        pub ended_ms: u64,
+    }
+
+    /// How far a shard's log is archived.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct ArchiveCursor {
+        /// The last entry.
+        pub index: Index,
+        /// Its term.
+        pub term: Term,
+        /// How many forced recoveries the shard and its ancestors had been through.
+        pub recoveries: u64,
+        /// Whether the newest checkpoint, whole or not, has what it needs of the shard.
+        pub has_base: bool,
+    }
+
+    /// A checkpoint that the archive's catalog may not have yet.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct NextCheckpoint {
+        /// Its first piece.
+        pub first: u64,
+        /// The first time that it can restore, once it is whole.
+        pub from_ms: Option<u64>,
     }
 
     /// How recent the copies of the cluster's data are, as the tools that make them have reported. Times are in

@@ -61,7 +61,8 @@ mod users;
 
 pub use answer::{Answer, CommandError, ReadIndex};
 pub use archive::{
-    ArchiveAnswer, ArchiveProgress, ArchiveQuery, ArchiveRecord, Base, Copies, CopyReport, LogPage,
+    ArchiveAnswer, ArchiveCursor, ArchiveProgress, ArchiveQuery, ArchiveRecord, ArchiveState, Base, Copies,
+    CopyReport, LogPage, NextCheckpoint,
 };
 pub use backup::{BACKUP_MAGIC, BackupQuery, BackupStep, Content, Field, Moment, PAGE_ROWS_MAX, Record};
 pub use clients::{
@@ -125,14 +126,14 @@ pub use set::{Expiry, SetCondition, SetExpiry};
 pub use sets::{PlainSet, Sets};
 pub use shared_entry::{Commands, EntryWriter};
 pub use stored::{
-    META_VERSION, decode_admission, decode_archive_answer, decode_archive_record, decode_conf_change,
-    decode_conf_state, decode_config, decode_copies, decode_delta, decode_entry, decode_epoch,
-    decode_first_region, decode_first_state, decode_membership, decode_moment, decode_payload,
+    META_VERSION, decode_admission, decode_archive_answer, decode_archive_record, decode_archive_state,
+    decode_conf_change, decode_conf_state, decode_config, decode_copies, decode_delta, decode_entry,
+    decode_epoch, decode_first_region, decode_first_state, decode_membership, decode_moment, decode_payload,
     decode_recovery, decode_safe_point, decode_service, decode_shard_info, decode_snapshot_meta, decode_span,
     decode_store_record, decode_users, encode_admission, encode_archive_answer, encode_archive_record,
-    encode_conf_change, encode_conf_state, encode_config, encode_copies, encode_delta, encode_entry,
-    encode_epoch, encode_first_region, encode_first_state, encode_membership, encode_moment, encode_payload,
-    encode_recovery, encode_safe_point, encode_service, encode_shard_info, encode_snapshot_meta, encode_span,
-    encode_store_record, encode_users,
+    encode_archive_state, encode_conf_change, encode_conf_state, encode_config, encode_copies, encode_delta,
+    encode_entry, encode_epoch, encode_first_region, encode_first_state, encode_membership, encode_moment,
+    encode_payload, encode_recovery, encode_safe_point, encode_service, encode_shard_info,
+    encode_snapshot_meta, encode_span, encode_store_record, encode_users,
 };
 pub use users::{Asked, Edition, Users, UsersMessage};

@@ -6,8 +6,8 @@ use quorate_request::Span;
 
 use crate::codec::{DecodeError, Reader, Wire, only};
 use crate::{
-    Admission, ArchiveAnswer, ArchiveRecord, Config, Copies, Delta, Epoch, FirstRegion, FirstState,
-    Membership, Moment, Recovery, SafePoint, Service, ShardInfo, StoreRecord, Users,
+    Admission, ArchiveAnswer, ArchiveRecord, ArchiveState, Config, Copies, Delta, Epoch, FirstRegion,
+    FirstState, Membership, Moment, Recovery, SafePoint, Service, ShardInfo, StoreRecord, Users,
 };
 
 /// The version of these encodings that this build writes, and the newest that it reads.
@@ -56,5 +56,6 @@ stored! {
     ShardInfo: "shard description", encode_shard_info, decode_shard_info;
     ArchiveRecord: "record of an archive", encode_archive_record, decode_archive_record;
     ArchiveAnswer: "answer to an archiver", encode_archive_answer, decode_archive_answer;
+    ArchiveState: "state of an archiver", encode_archive_state, decode_archive_state;
     Copies: "age of the copies", encode_copies, decode_copies;
 }
