@@ -20,7 +20,7 @@ const CHECKED: &[&str] = &["models/redis", "testing/sim", "cluster/store"];
 
 /// The store's folders and the files beside them. Each imports only those before it.
 const STORE_LAYERS: &str = "time api error error_replies counters shared records pending model io outage workers host \
-                            replica shards requests snapshots membership repair users control start store";
+                            replica shards requests snapshots membership replay repair users control start store";
 
 /// The folders and files of the Redis model. Each imports only those before it.
 const REDIS_LAYERS: &str = "text error layout routing keys collections encodings key_stats gc ops commands apply query \

@@ -22,6 +22,7 @@
 //! | `control` | the messages to and from the controller |
 //! | `users` | the copy of the cluster's users, and whether it is the newest (rules U) |
 //! | `repair` | replicas with damaged data, shards that lost their majority (P3) |
+//! | `replay` | applies the entries of an archive without a cluster |
 //! | `membership` | changes of a shard's members, splits, creating and removing replicas (rules M) |
 //! | `snapshots` | sending and receiving snapshots (P5) |
 //! | `requests` | requests of this node's clients, until they are answered (rules O) |
@@ -48,6 +49,7 @@ mod outage;
 mod pending;
 mod records;
 mod repair;
+pub mod replay;
 mod replica;
 mod requests;
 mod shards;

@@ -26,10 +26,10 @@
 
 use quorate_model_common::Space;
 use quorate_proto::ordered::KEY_BYTES_MAX;
-use quorate_proto::{Answer, Command, CommandError, Epoch, Op, Outcome, Split, Unsplittable};
+use quorate_proto::{Answer, Command, CommandError, Epoch, Op, Outcome, SessionTotals, Split, Unsplittable};
 use quorate_raft::{HardState, Payload, ReplicaId, Role};
 use quorate_request::Span;
-use quorate_storage::engine::WriteBatch;
+use quorate_storage::engine::{EngineError, View, WriteBatch};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::error::StoreError;
@@ -98,20 +98,7 @@ pub(crate) fn begin_split(host: &mut Host, replica: &mut Replica) -> Result<(), 
     let (parent, sessions, stamp_ms) = (replica.descriptor().clone(), replica.sessions(), command.stamp_ms);
     let (view, here, table) = (host.engine.snapshot(), host.id(), host.spaces.take());
     let work = move || -> Result<JobOutput, StoreError> {
-        // Refuse while a cross-shard batch is prepared here: its record would stay with the parent while some of its
-        // slots move to the child (C6).
-        let checked = match prepared::load(&*view, &parent)? {
-            Some(_) => Err(CommandError::ShardChanged),
-            None => check(&parent, &split),
-        };
-        let objection = unsplittables::objection(&*view, &parent, &split.border)?;
-        let halves = match checked.and(objection.map_or(Ok(()), Err)) {
-            Ok(()) => {
-                let child = child_of(&parent, &split, here, table);
-                Ok(halves(&*view, parent, sessions, child)?)
-            }
-            Err(error) => Err(error),
-        };
+        let halves = execute(&*view, (parent, sessions), &split, here, table)?;
         Ok(JobOutput::Split(Box::new(PreparedSplit { stamp_ms, halves })))
     };
     replica.backlog.wait_for(Running {
@@ -121,6 +108,30 @@ pub(crate) fn begin_split(host: &mut Host, replica: &mut Replica) -> Result<(), 
         is_long: false,
     });
     Ok(())
+}
+
+/// Computes both shards of a split on the store `here`, or why it is refused. The child's sessions go into `table`.
+pub(crate) fn execute(
+    view: &dyn View,
+    (parent, sessions): (Descriptor, SessionTotals),
+    split: &Split,
+    here: StoreId,
+    table: Space,
+) -> Result<Result<Halves, CommandError>, EngineError> {
+    // Refuse while a cross-shard batch is prepared here: its record would stay with the parent while some of its
+    // slots move to the child (C6).
+    let checked = match prepared::load(view, &parent)? {
+        Some(_) => Err(CommandError::ShardChanged),
+        None => check(&parent, split),
+    };
+    let objection = unsplittables::objection(view, &parent, &split.border)?;
+    Ok(match checked.and(objection.map_or(Ok(()), Err)) {
+        Ok(()) => {
+            let child = child_of(&parent, split, here, table);
+            Ok(halves(view, parent, sessions, child)?)
+        }
+        Err(error) => Err(error),
+    })
 }
 
 /// Applies a split that the job has computed, in an engine batch of its own.

@@ -12,6 +12,7 @@
 //! | `one_shard` | the forms of a request on several slots: for the coordinator, and for a shard that has them all |
 //! | `rows`, `garbage` | all rows of a shard, for snapshots, digests and deletion |
 //! | `backup_views` | the snapshots that backups read |
+//! | `offline` | reads a shard that no replica serves |
 //! | `reading` | a read that can run on any thread |
 //! | `following` | follower reads |
 //! | `services`, `worker_io` | state that a worker's models share, and how it reaches other stores |
@@ -31,6 +32,7 @@ mod dispatch;
 mod following;
 pub(crate) mod garbage;
 mod notes;
+pub(crate) mod offline;
 pub(crate) mod one_shard;
 mod ordered;
 mod reading;

@@ -235,7 +235,11 @@ impl Replica {
 }
 
 /// Applies a membership change. Configuration, members and epoch change together, in the batch of the entry (P4).
-fn apply_change(replica: &mut Replica, index: Index, change: &ConfChange) -> Result<Answer, StoreError> {
+pub(super) fn apply_change(
+    replica: &mut Replica,
+    index: Index,
+    change: &ConfChange,
+) -> Result<Answer, StoreError> {
     let is_obsolete = replica.is_obsolete(index);
     let descriptor = &mut replica.descriptor;
     let shard = descriptor.shard;

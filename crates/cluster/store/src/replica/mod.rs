@@ -19,6 +19,7 @@
 //! | `execute`, `execute_each`, `split` | compute the rows that entries and splits write, on any thread |
 //! | `apply_job`, `fetched` | execute entries in background jobs (rules A) |
 //! | `apply` | updates the replica with the result, and decides the outcome of writes |
+//! | `detached` | applies entries to a state that belongs to no Raft group |
 //! | `sequencing` | calls the model's sequencer, and ends the requests that cannot go on waiting |
 //! | `stage` | whether the replica takes part, and what it waits for if not |
 //! | `transitions` | state changes for creation, snapshots, repair and splits |
@@ -37,6 +38,7 @@ pub(crate) mod apply;
 pub(crate) mod apply_job;
 pub(crate) mod backlog;
 pub(crate) mod consensus;
+pub(crate) mod detached;
 pub(crate) mod execute;
 mod execute_ahead;
 mod execute_each;

@@ -181,7 +181,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         check: "a split behind a prepare",
         file: "crates/cluster/store/src/membership/split.rs",
         original: "Some(_) => `Err(CommandError::ShardChanged)`",
-        replacement: "check(&parent, &split)",
+        replacement: "check(&parent, split)",
     },
     Mutant {
         area: "transactions over shards",

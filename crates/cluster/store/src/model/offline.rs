@@ -1,0 +1,91 @@
+//! Reads a shard that no replica serves, with the answers that a backup would get from its leader.
+
+use bytes::Bytes;
+use quorate_model_common::Txn;
+use quorate_model_common::layout::malformed;
+use quorate_model_ordered::BackupCursor;
+use quorate_model_redis::backup::{self, Cursor};
+use quorate_model_redis::commands::dump::libraries;
+use quorate_model_redis::commands::functions::SHOW_LIBRARIES;
+use quorate_model_redis::{self as kv, Read, ReadTime};
+use quorate_proto::ordered::{OrderedAnswer, OrderedPiece, OrderedRead, OrderedWrite};
+use quorate_proto::{Answer, Query, Run, Token};
+use quorate_storage::engine::{EngineError, View};
+
+use super::ordered::shard_of;
+use crate::records::descriptor::{Applied, Descriptor};
+
+fn time_of(applied: Applied, wall_ms: u64) -> ReadTime {
+    ReadTime {
+        shard_ms: applied.stamp_ms,
+        wall_ms,
+    }
+}
+
+/// The pages of records of a shard of Redis's keys, without what has expired at `wall_ms`.
+pub(crate) fn pages<'a>(
+    view: &'a dyn View,
+    (of, applied): (&'a Descriptor, Applied),
+    wall_ms: u64,
+) -> impl Iterator<Item = Result<Bytes, EngineError>> + 'a {
+    let state = (of.spaces(), time_of(applied, wall_ms));
+    let mut cursor = Some(Cursor::first(of.span.first_slot()));
+    std::iter::from_fn(move || {
+        let page = backup::page(view, state, &of.span.slots(), &cursor.take()?);
+        Some(page.map(|page| {
+            cursor = page.next;
+            page.records
+        }))
+    })
+}
+
+/// The payload of FUNCTION DUMP, if the shard has any library.
+pub(crate) fn functions(
+    view: &dyn View,
+    (of, applied): (&Descriptor, Applied),
+) -> Result<Option<Bytes>, EngineError> {
+    let query = Query::Run(Run {
+        commands: vec![[SHOW_LIBRARIES, "", "dump"].map(Bytes::from).into()],
+        ..Run::default()
+    });
+    let time = time_of(applied, applied.stamp_ms);
+    if let Read::Answer(Answer::Reply(reply)) = kv::query(view, of.spaces(), time, &query)?
+        && let Some(Token::Bulk(dump)) = reply.tokens().next()
+        && let Ok(codes) = libraries::read(&dump)
+    {
+        return Ok((!codes.is_empty()).then_some(dump));
+    }
+    Err(malformed("libraries of functions"))
+}
+
+/// The pairs of a shard of `raw`.
+pub(crate) fn raw_pieces<'a>(
+    view: &'a dyn View,
+    of: &'a Descriptor,
+) -> impl Iterator<Item = Result<OrderedPiece, EngineError>> + 'a {
+    let mut cursor = Some(BackupCursor::default());
+    std::iter::from_fn(move || {
+        let read = cursor.take()?.read(view, shard_of(of));
+        Some(read.map(|(piece, next)| {
+            cursor = next;
+            piece
+        }))
+    })
+}
+
+pub(crate) fn read_ordered(
+    view: &dyn View,
+    of: &Descriptor,
+    read: &OrderedRead,
+) -> Result<OrderedAnswer, EngineError> {
+    quorate_model_ordered::read(view, shard_of(of), read)
+}
+
+/// The answer that a write would get. Nothing is changed.
+pub(crate) fn dry_run(
+    view: &dyn View,
+    of: &Descriptor,
+    write: &OrderedWrite,
+) -> Result<OrderedAnswer, EngineError> {
+    quorate_model_ordered::apply(&mut Txn::new(view), shard_of(of), write)
+}

@@ -1,0 +1,242 @@
+//! Rebuilds shards without a cluster: loads their snapshots into an engine, and applies the committed entries after them.
+//! A restore from an archive does that, and then reads the result as a backup.
+//!
+//! Entries run through the code that replicas use, so the result is the state that the replicas had. The controller's
+//! shard cannot be replayed. Nothing is made durable, and flushed data stays in the engine.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_model_common::{Space, sessions};
+use quorate_proto::ordered::{OrderedAnswer, OrderedPiece, OrderedRead, OrderedWrite};
+use quorate_proto::{Base, BatchId, Command, Op, Prepare, decode_pairs, encode_pair};
+use quorate_raft::{Entry, Index, Payload, ReplicaId};
+use quorate_storage::engine::{Engine, WriteBatch};
+use quorate_storage::{ShardId, StoreId};
+
+use crate::error::StoreError;
+use crate::host::spaces::SpaceList;
+use crate::membership::split;
+use crate::model::coordinator::decisions;
+use crate::model::{self, offline, prepared, unsplittables};
+use crate::records::descriptor::{Applied, Descriptor, damaged};
+use crate::replica::detached::Detached;
+use crate::replica::execute::data_of;
+use crate::shared::Shared;
+
+/// Shards that are being replayed into one engine. Methods that name a shard panic unless it is among
+/// [`Replay::shards`]; those that return a result fail if the engine does, or if rows or entries are malformed.
+pub struct Replay {
+    engine: Box<dyn Engine>,
+    spaces: SpaceList,
+    shards: BTreeMap<ShardId, Detached>,
+    /// The bases whose rows are being loaded, each with its key prefix.
+    loading: BTreeMap<ShardId, (Base, Space)>,
+}
+
+/// Loading and applying.
+#[allow(clippy::missing_errors_doc, reason = "the type's documentation has them")]
+impl Replay {
+    /// `engine` must be empty.
+    #[must_use]
+    pub fn new(engine: Box<dyn Engine>) -> Self {
+        Self {
+            engine,
+            spaces: SpaceList::new(Shared::new(1)),
+            shards: BTreeMap::new(),
+            loading: BTreeMap::new(),
+        }
+    }
+
+    /// Begins to load a shard's state. An unfinished base of that shard is dropped.
+    pub fn begin_base(&mut self, base: Base) {
+        self.loading.insert(base.shard, (base, self.spaces.take()));
+    }
+
+    /// Loads the next chunk of a base. With the last one, the base replaces any earlier state of its shard.
+    pub fn load(&mut self, shard: ShardId, pairs: Bytes, is_last: bool) -> Result<(), StoreError> {
+        let (base, space) = self.loading.remove(&shard).ok_or_else(|| damaged("base"))?;
+        let rows = decode_pairs(pairs).map(|pair| {
+            let (key, value) = pair.ok()?;
+            Some((model::import_key(space, &key)?.into(), Some(value)))
+        });
+        let changes = rows.collect::<Option<_>>().ok_or_else(|| damaged("base"))?;
+        self.engine.write(WriteBatch { changes })?;
+        if !is_last {
+            self.loading.insert(shard, (base, space));
+            return Ok(());
+        }
+        let state = Detached {
+            descriptor: Descriptor {
+                epoch: base.epoch,
+                conf_state: base.meta.conf_state,
+                membership: base.membership,
+                given_away: unsplittables::given_away(&*self.engine, space)?,
+                ..Descriptor::initial((shard, ReplicaId(0)), base.span, Vec::new(), space)
+            },
+            applied: Applied {
+                index: base.meta.index,
+                term: base.meta.term,
+                stamp_ms: base.stamp_ms,
+            },
+            sessions: sessions::totals(&*self.engine, space)?,
+        };
+        self.shards.insert(shard, state);
+        Ok(())
+    }
+
+    /// Forgets a shard.
+    pub fn remove(&mut self, shard: ShardId) {
+        self.shards.remove(&shard);
+        self.loading.remove(&shard);
+    }
+
+    /// Applies the entries that a shard has not applied yet. A split adds its child to the shards, unless that has a
+    /// base of its own.
+    pub fn apply(&mut self, shard: ShardId, entries: &[Entry]) -> Result<(), StoreError> {
+        loop {
+            let Some(state) = self.shards.get_mut(&shard) else {
+                unreachable!("shard {shard} is not replayed")
+            };
+            let rest = &entries[entries.partition_point(|entry| entry.index <= state.applied.index)..];
+            let Some(next) = rest.first() else {
+                return Ok(());
+            };
+            let unreadable = |reason: String| StoreError::Entry {
+                shard,
+                index: next.index,
+                reason,
+            };
+            if next.index != state.applied.index.next() {
+                return Err(unreadable(format!("it follows entry {}", state.applied.index)));
+            }
+            let data = match &next.payload {
+                Payload::ConfChange(change) => {
+                    state.change_members(next, change)?;
+                    continue;
+                }
+                Payload::Normal(_) if data_of(next).is_some() => {
+                    let batch = state.execute(&*self.engine, self.spaces.fresh(), rest)?;
+                    self.engine.write(batch)?;
+                    continue;
+                }
+                Payload::Normal(data) => data,
+            };
+            let command = Command::decode(data).map_err(|error| unreadable(error.to_string()))?;
+            let Op::Split(split) = &command.op else {
+                return Err(unreadable("a split was expected".into()));
+            };
+            state.applied = Applied {
+                index: next.index,
+                term: next.term,
+                stamp_ms: state.applied.stamp_ms.max(command.stamp_ms),
+            };
+            let (parent, table) = ((state.descriptor.clone(), state.sessions), self.spaces.take());
+            if let Ok(halves) = split::execute(&*self.engine, parent, split, StoreId(0), table)? {
+                let child = state.split_off(&halves);
+                self.engine.write_prepared(halves.rows, WriteBatch::default())?;
+                self.shards.entry(split.child).or_insert(child);
+            }
+        }
+    }
+
+    /// Applies an operation that is not in the shard's log, to complete a transaction. The shard's applied index stays
+    /// as it is, but no entry of the log may follow.
+    pub fn apply_extra(&mut self, shard: ShardId, op: Op) -> Result<(), StoreError> {
+        let applied = self.shards[&shard].applied;
+        let command = Command {
+            behind_ms: Some(0),
+            ..Command::new(applied.stamp_ms, None, op)
+        };
+        let entry = Entry {
+            term: applied.term,
+            index: applied.index.next(),
+            payload: Payload::Normal(command.encode_to_bytes()),
+        };
+        self.apply(shard, &[entry])?;
+        self.shards
+            .entry(shard)
+            .and_modify(|state| state.applied = applied);
+        Ok(())
+    }
+}
+
+/// Reading.
+#[allow(clippy::missing_errors_doc, reason = "the type's documentation has them")]
+impl Replay {
+    /// The shards that have a state, in the order of their ids.
+    pub fn shards(&self) -> impl Iterator<Item = &Descriptor> {
+        self.shards.values().map(|state| &state.descriptor)
+    }
+
+    /// The last entry that a shard has applied; `None` if it has no state.
+    #[must_use]
+    pub fn applied(&self, shard: ShardId) -> Option<Index> {
+        self.shards.get(&shard).map(|state| state.applied.index)
+    }
+
+    /// The inverse of [`Replay::load`]: all rows of a shard as one chunk. Only for small shards, as in tests.
+    pub fn export(&self, shard: ShardId) -> Result<Bytes, StoreError> {
+        let of = &self.shards[&shard].descriptor;
+        let (mut chunk, mut after) = (Vec::new(), None);
+        loop {
+            let rows = model::export(&*self.engine, of.spaces(), &of.span, after.as_deref(), 1 << 20)?;
+            rows.pairs
+                .iter()
+                .for_each(|(key, value)| encode_pair(&mut chunk, key, value));
+            after = rows.more;
+            if after.is_none() {
+                return Ok(chunk.into());
+            }
+        }
+    }
+
+    /// The cross-shard batch that a shard has prepared and not finished.
+    pub fn prepared(&self, shard: ShardId) -> Result<Option<Prepare>, StoreError> {
+        Ok(prepared::load(&*self.engine, &self.shards[&shard].descriptor)?)
+    }
+
+    /// The committed batches that the coordinator's shard has not forgotten.
+    pub fn decisions(&self, coordinator: ShardId) -> Result<Vec<BatchId>, StoreError> {
+        let space = self.shards[&coordinator].descriptor.sessions;
+        Ok(decisions::kept((&*self.engine, space))?.into_keys().collect())
+    }
+
+    /// The pages of backup records of a shard of Redis's keys, without what has expired at `wall_ms`.
+    pub fn pages(&self, shard: ShardId, wall_ms: u64) -> impl Iterator<Item = Result<Bytes, StoreError>> {
+        let state = &self.shards[&shard];
+        offline::pages(&*self.engine, (&state.descriptor, state.applied), wall_ms).map(|page| Ok(page?))
+    }
+
+    /// The payload of FUNCTION DUMP, if the shard has any library.
+    pub fn functions(&self, shard: ShardId) -> Result<Option<Bytes>, StoreError> {
+        let state = &self.shards[&shard];
+        Ok(offline::functions(
+            &*self.engine,
+            (&state.descriptor, state.applied),
+        )?)
+    }
+
+    /// The pairs of a shard of `raw`, as a backup has them.
+    pub fn raw_pieces(&self, shard: ShardId) -> impl Iterator<Item = Result<OrderedPiece, StoreError>> {
+        offline::raw_pieces(&*self.engine, &self.shards[&shard].descriptor).map(|piece| Ok(piece?))
+    }
+
+    /// Answers a read of ordered keys.
+    pub fn read(&self, shard: ShardId, read: &OrderedRead) -> Result<OrderedAnswer, StoreError> {
+        Ok(offline::read_ordered(
+            &*self.engine,
+            &self.shards[&shard].descriptor,
+            read,
+        )?)
+    }
+
+    /// The answer that a write of ordered keys would get. Nothing is changed.
+    pub fn dry_run(&self, shard: ShardId, write: &OrderedWrite) -> Result<OrderedAnswer, StoreError> {
+        Ok(offline::dry_run(
+            &*self.engine,
+            &self.shards[&shard].descriptor,
+            write,
+        )?)
+    }
+}
