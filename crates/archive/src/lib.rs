@@ -12,6 +12,7 @@
 //! | `format` | the names and bytes of the objects |
 //! | `catalog`, `reader` | find the checkpoints and the newest piece; read pieces in order |
 //! | `writer`, `prune` | append pieces, one writer at a time; delete what the retention does not need |
+//! | [`replay`] | rebuilds the data as it was at a time |
 
 mod catalog;
 mod destination;
@@ -20,6 +21,7 @@ mod format;
 mod objects;
 mod prune;
 mod reader;
+pub mod replay;
 #[cfg(test)]
 mod tests;
 mod writer;

@@ -1,0 +1,140 @@
+//! A restore has every transaction whole or not at all, and is of the right time (Y2 to Y4 in
+//! `docs/internals/rules.md`).
+
+use bytes::Bytes;
+use quorate_proto::ordered::{KeyRange, OrderedWrite};
+use quorate_request::{Address, KeySpace, Span};
+
+use super::workload::{Workload, commit, prewrite, timestamp};
+use super::world::World;
+
+/// Restores a generated history to many times. Its leaders' clocks agree, or differ a little, or by hours.
+pub(crate) fn run(seed: u64) {
+    let skew_ms = [0, 60, 250, 7_200_000][seed as usize % 4];
+    let Workload {
+        mut world, transfers, ..
+    } = Workload::play(seed, skew_ms);
+    let archive = world.store();
+    let [times] = &archive.times()[..] else {
+        panic!("an archive without a break has one range of times")
+    };
+    let committed = transfers
+        .iter()
+        .filter(|transfer| transfer.committed_ms.is_some());
+    assert!(committed.count() > 20, "seed {seed}: the workload is stuck");
+    for time_ms in times.clone().step_by(67).chain([*times.end()]) {
+        let place = format!("\n    seed {seed}, time {time_ms}");
+        let keys = (archive.restore(time_ms))
+            .unwrap_or_else(|error| panic!("every time can be restored{place}: {error}"));
+        // Neither the leaders' clocks nor the rounds around the time may be exceeded.
+        let (before, _) = world
+            .rounds
+            .iter()
+            .rfind(|(_, ended_ms)| *ended_ms <= time_ms)
+            .unwrap();
+        let (_, after) = world
+            .rounds
+            .iter()
+            .find(|(begun_ms, _)| *begun_ms >= time_ms)
+            .unwrap();
+        let (earliest_ms, latest_ms) = ((time_ms - skew_ms).max(*before), (time_ms + skew_ms).min(*after));
+        for transfer in &transfers {
+            let pairs = if transfer.is_txn { &keys.txn } else { &keys.redis };
+            let [is_in, other] = transfer
+                .receipts
+                .each_ref()
+                .map(|receipt| pairs.contains_key(receipt));
+            let must = transfer.committed_ms.is_some_and(|at_ms| at_ms <= earliest_ms);
+            let may = transfer.committed_ms.is_some() && transfer.begun_ms < latest_ms;
+            assert!(
+                is_in == other && (is_in || !must) && (may || !is_in),
+                "a restore is a consistent cut at its time{place}: {:?} are restored: {is_in}, {other}; must {must}, may {may}",
+                transfer.receipts
+            );
+        }
+        for pairs in [&keys.redis, &keys.txn] {
+            let sum: i64 = pairs.values().map(|value| value.parse::<i64>().unwrap()).sum();
+            assert!(
+                sum == 0,
+                "a restore is a consistent cut at its time{place}: the sum is {sum}"
+            );
+        }
+    }
+}
+
+#[test]
+fn generated_histories_restore_to_consistent_cuts() {
+    let seeds = std::env::var("QUORATE_SEEDS").map_or(8, |seeds| seeds.parse().unwrap());
+    (0..seeds).for_each(run);
+}
+
+/// Commits `a` and `z`, which are in two shards, except for the lock on `z`. Returns the timestamps.
+#[cfg(test)]
+fn commit_the_primary(world: &mut World) -> (u64, u64) {
+    world.create(Span::whole(KeySpace::Txn));
+    world.split(Address::from_key(KeySpace::Txn, b"m")).unwrap();
+    let start_ts = timestamp(world.now_ms);
+    for key in ["a", "z"] {
+        world.write_txn(key.as_bytes(), prewrite(start_ts, "a", key, "1"));
+    }
+    let commit_ts = timestamp(world.now_ms);
+    world.write_txn(b"a", commit(start_ts, commit_ts, "a"));
+    (start_ts, commit_ts)
+}
+
+#[test]
+fn a_lock_is_committed_although_garbage_collection_has_removed_its_primary() {
+    let mut world = World::new();
+    let (start_ts, commit_ts) = commit_the_primary(&mut world);
+    let later_ts = timestamp(world.now_ms);
+    world.write_txn(b"a", prewrite(later_ts, "a", "a", "2"));
+    world.write_txn(b"a", commit(later_ts, later_ts + 1, "a"));
+    world.round();
+    // The lock is resolved before the collection, but by a leader whose clock is ahead.
+    let shard = world.holder(&Address::from_key(KeySpace::Txn, b"z"));
+    world.logs.get_mut(&shard).unwrap().skew_ms = 1000;
+    let (commit_ts, keys) = (Some(commit_ts), vec![Bytes::from("z")]);
+    world.write_txn(
+        b"z",
+        OrderedWrite::ResolveKeys {
+            start_ts,
+            commit_ts,
+            keys,
+        },
+    );
+    let (range, ts) = (KeyRange::default(), timestamp(world.now_ms));
+    world.write_txn(
+        b"a",
+        OrderedWrite::RaiseSafePoint {
+            range: range.clone(),
+            ts,
+        },
+    );
+    world.write_txn(
+        b"a",
+        OrderedWrite::Collect {
+            range,
+            resolved_ts: ts,
+        },
+    );
+    let time_ms = world.now_ms;
+    let keys = world.store().restore(time_ms).unwrap();
+    assert_eq!(format!("{:?}", keys.txn), r#"{"a": "2", "z": "1"}"#);
+}
+
+#[test]
+fn a_range_that_is_destroyed_just_after_the_time_is_restored() {
+    let mut world = World::new();
+    commit_the_primary(&mut world);
+    let time_ms = world.now_ms;
+    for start in ["", "m"] {
+        let range = KeyRange::new(start, "");
+        world.write_txn(start.as_bytes(), OrderedWrite::DestroyRange { range });
+    }
+    let (later_ms, archive) = (world.now_ms, world.store());
+    assert_eq!(
+        format!("{:?}", archive.restore(time_ms).unwrap().txn),
+        r#"{"a": "1", "z": "1"}"#
+    );
+    assert!(archive.restore(later_ms).unwrap().txn.is_empty());
+}

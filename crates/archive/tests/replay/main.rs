@@ -1,0 +1,8 @@
+//! Restores from archives of generated histories.
+
+#![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
+
+mod cuts;
+mod holes;
+mod workload;
+mod world;
