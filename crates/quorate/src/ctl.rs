@@ -27,6 +27,7 @@ mod store_name;
 mod stores;
 mod surveys;
 pub(crate) mod table;
+mod upgrade;
 mod wait;
 mod zones;
 
@@ -45,6 +46,7 @@ const LISTED: &str = "The list comes from the controller, which learns it from h
   see what moves, or lacks replicas    moves
   find what makes clients wait         slowlog, hotkeys
   restart or upgrade a node            may-stop
+  make a held upgrade final            finish-upgrade
   take a machine out of the cluster    drain, then remove
   choose the machines of a shard       join, move, leave, group
   repair after machines were lost      recover
@@ -70,12 +72,18 @@ enum Command {
         after_help = "Problems are a controller that does not answer, stores that are down or not connected to each other, shards \
                       without a leader or with too few current replicas, slots that are held for long, full or slow disks, a \
                       pending switch of the cluster's version, and nodes that differ in their numbering of databases or their \
-                      timing. They make the exit code 1. A zone whose loss would stop shards, mixed versions, \
+                      timing. They make the exit code 1. A zone whose loss would stop shards, mixed versions, a held upgrade, \
                       open ports and certificates that expire are warnings, which do not."
     )]
     Status,
     /// Say whether a node may stop now, without any shard losing its majority
     MayStop(may_stop::MayStop),
+    /// Finish an upgrade that --hold-upgrades holds; afterwards no node can go back to the previous release
+    #[command(
+        after_help = "It is refused while a store is down or runs an older release, and changes nothing if there is no upgrade. \
+                      It waits until every store that answers uses the new cluster version. See docs/upgrading.md."
+    )]
+    FinishUpgrade,
     /// Print a token with which nodes can join a cluster that has a secret or an authority
     #[command(
         after_help = "Give it to `quorate serve --join-token`. The part before its dot is a user: ACL DELUSER revokes it."
@@ -196,6 +204,7 @@ fn dispatch(target: &Target, command: Command, format: Format) -> Result<(), Fai
     match command {
         Command::Status => status::run(target, format),
         Command::MayStop(args) => may_stop::run(target, &args, format),
+        Command::FinishUpgrade => upgrade::finish(target, json),
         Command::Token { ttl } => token(target, ttl, json),
         Command::Shards(which) => shards::run(target, &which, format),
         Command::Stores { store: None } => stores::print_all(target, format),

@@ -18,6 +18,8 @@ pub const DISAGREEMENT: &str = "nodes disagree on ";
 /// The prefix of the keys for gRPC addresses; the key space follows. Each node has its own addresses, so they are
 /// announced but not compared.
 const GRPC: &str = "grpc_";
+/// The key of the release number. Releases differ during an upgrade, so they are not compared either.
+const RELEASE: &str = "release";
 const NO_LEASES: &str = "no lease is used, so reads are slower";
 /// The settings in which a difference is a fault, each with the consequence.
 const FAULTS: [(&str, &str); 5] = [
@@ -49,7 +51,7 @@ impl AnnouncedSettings {
         let ports = settings.grpc.iter();
         let grpc = String::from_iter(ports.map(|port| format!("{GRPC}{}={},", port.space, port.advertised)));
         Self(format!(
-            "{grpc}{numbering}tick_ms={},election_ticks={},leases={},clock_drift_max={},frame_bytes_max={},schedule={},sentinel_name={}",
+            "{grpc}{numbering}tick_ms={},election_ticks={},leases={},clock_drift_max={},frame_bytes_max={},schedule={},sentinel_name={},hold_upgrades={},{RELEASE}={}",
             settings.tick_ms,
             settings.election_ticks,
             switch(settings.leases),
@@ -57,6 +59,8 @@ impl AnnouncedSettings {
             ByteSize(settings.frame_bytes_max as u64),
             switch(settings.schedule),
             settings.sentinel_name,
+            switch(settings.hold_upgrades),
+            env!("CARGO_PKG_VERSION"),
         ))
     }
 
@@ -77,6 +81,19 @@ impl AnnouncedSettings {
         self.get("redis_mode") == Some("single")
     }
 
+    pub(crate) fn holds_upgrades(&self) -> bool {
+        self.get("hold_upgrades") == Some("on")
+    }
+
+    /// The peer's release. Those that announce none are recognized by the protocol version of their connection.
+    pub(crate) fn release(&self, version: u16) -> &str {
+        self.get(RELEASE).unwrap_or(match version {
+            ..=1 => "0.1.0",
+            2..=7 => "0.1.1",
+            8.. => "0.1.2",
+        })
+    }
+
     pub(crate) fn timing(&self) -> Option<LeaseTiming> {
         Some(LeaseTiming {
             tick_us: self.get("tick_ms")?.parse::<u64>().ok()?.saturating_mul(1000),
@@ -95,7 +112,11 @@ pub(crate) fn compare(
 ) -> Findings {
     let all: BTreeMap<_, _> = peers.iter().chain([own]).collect();
     let mut findings = Findings::default();
-    for (key, _) in own.1.pairs().filter(|(key, _)| !key.starts_with(GRPC)) {
+    for (key, _) in own
+        .1
+        .pairs()
+        .filter(|(key, _)| !key.starts_with(GRPC) && *key != RELEASE)
+    {
         let mut sides = BTreeMap::<&str, Vec<String>>::new();
         for (store, announced) in &all {
             if let Some(value) = announced.get(key) {

@@ -356,6 +356,11 @@ impl Exposition {
             "The version that the cluster has switched to, as far as is known here.",
             f64::from(status.cluster_version),
         );
+        self.value(
+            "quorate_cluster_upgrade_held_bool",
+            "1 while this node supports a newer cluster version, which waits for ctl finish-upgrade.",
+            f64::from(status.upgrade_held),
+        );
         // Labels of stores have no characters that would need an escape.
         let zones = status.shards_depending_on_zone.iter();
         self.family(

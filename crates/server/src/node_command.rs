@@ -3,12 +3,13 @@
 use quorate_raft::Role;
 use quorate_resp::wire::RespValue;
 use quorate_resp::{NodeCommand, QUORATE_SUBCOMMANDS};
-use quorate_storage::ShardId;
-use quorate_store::{Applied, ReplicaStatus};
+use quorate_storage::{ShardId, StoreId};
+use quorate_store::{Applied, ReplicaStatus, UpgradeObstacles};
 
 /// A parsed command.
 pub(crate) enum Question {
     Digest(ShardId),
+    FinishUpgrade,
     Status,
 }
 
@@ -27,7 +28,8 @@ pub(crate) fn parse(command: &NodeCommand) -> Result<Question, String> {
             )))
         }
         (b"status", []) => Ok(Question::Status),
-        (b"digest" | b"status", _) => Err(format!(
+        (b"finishupgrade", []) => Ok(Question::FinishUpgrade),
+        (b"digest" | b"finishupgrade" | b"status", _) => Err(format!(
             "ERR wrong number of arguments for 'quorate|{}' command",
             String::from_utf8_lossy(name).to_ascii_lowercase()
         )),
@@ -58,6 +60,20 @@ pub(crate) fn digest(shard: ShardId, found: Option<(Applied, u64)>) -> RespValue
         ]),
         None => RespValue::Error(format!("ERR shard {shard} has no replica on this store")),
     }
+}
+
+/// QUORATE FINISHUPGRADE: the cluster version in force here. The controller's leader adds the stores that prevent a switch.
+pub(crate) fn finish_upgrade(version: u16, obstacles: Option<UpgradeObstacles>) -> RespValue {
+    let is_leader = obstacles.is_some();
+    let UpgradeObstacles { older, absent } = obstacles.unwrap_or_default();
+    let list = |stores: Vec<StoreId>| RespValue::Array(stores.iter().map(|store| number(store.0)).collect());
+    let fields = [
+        ("cluster-version", number(version.into())),
+        ("leads-controller", number(is_leader.into())),
+        ("older", list(older)),
+        ("absent", list(absent)),
+    ];
+    RespValue::Map(fields.map(|(name, value)| (RespValue::text(name), value)).into())
 }
 
 /// QUORATE STATUS: one map for each replica of this store.
@@ -179,6 +195,7 @@ mod tests {
             args,
         }) {
             Ok(Question::Digest(shard)) => digest(shard, store().digest_later(shard)().unwrap()),
+            Ok(Question::FinishUpgrade) => finish_upgrade(store().version(), store().upgrade_obstacles()),
             Ok(Question::Status) => status(&store().status(Times::default())),
             Err(text) => RespValue::Error(text),
         }
@@ -223,6 +240,7 @@ mod tests {
                 "QUORATE STATUS now",
                 "wrong number of arguments for 'quorate|status'",
             ),
+            ("QUORATE FINISHUPGRADE 12", "wrong number of arguments"),
             ("QUORATE DIGEST one", "not a number"),
             ("QUORATE DIGEST -1", "not a number"),
             ("QUORATE DIGEST 7", "shard 7 has no replica on this store"),

@@ -176,10 +176,11 @@ impl Publisher {
                 peer: config.advertise_peer.to_string(),
                 http: config.advertise_http.to_string(),
             },
-            peers: peers(view),
+            peers: peers(from.view),
             disagreements: view.settings.faults.clone(),
             warnings: [&view.settings.warnings[..], &view.access.warnings].concat(),
             cluster_version: from.store.version(),
+            upgrade_held: from.store.is_upgrade_held(),
             awaits_version,
             not_serving_because,
             awaits_users: view.access.standing != Standing::Current,
@@ -228,7 +229,8 @@ impl Publisher {
     }
 }
 
-fn peers(view: &NodeView) -> Vec<PeerRow> {
+fn peers(keeper: &ViewKeeper) -> Vec<PeerRow> {
+    let view = keeper.view();
     let others = view.stores.iter().filter(|info| info.id != view.store);
     let rows = others.map(|info| {
         let (host, port) = (info.client_host.clone(), info.client_port);
@@ -236,6 +238,7 @@ fn peers(view: &NodeView) -> Vec<PeerRow> {
             store: info.id.0,
             client: (port != 0).then(|| HostPort { host, port }.to_string()),
             connected: info.up,
+            version: keeper.release(info.id).filter(|_| info.up).cloned(),
         }
     });
     rows.collect()

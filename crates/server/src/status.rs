@@ -165,6 +165,8 @@ pub struct PeerRow {
     pub client: Option<String>,
     /// Whether this node is connected to it.
     pub connected: bool,
+    /// Its release, if it is connected.
+    pub version: Option<String>,
 }
 
 /// A node's status at one moment.
@@ -194,6 +196,8 @@ pub struct NodeStatus {
     pub slots_without_leader: u32,
     /// The version that the cluster has switched to, as far as is known here.
     pub cluster_version: u16,
+    /// Whether the node supports a newer cluster version, which waits for an operator to finish the upgrade.
+    pub upgrade_held: bool,
     /// Whether the store is new, and waits until its cluster takes all commands.
     pub awaits_version: bool,
     /// Whether the node serves nobody because its users may be out of date.

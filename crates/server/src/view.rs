@@ -45,6 +45,8 @@ pub(crate) struct ViewKeeper {
     for_scripts: Option<(Arc<NodeView>, u64)>,
     /// The view's slot routes, followed by the shards of all other key spaces.
     all_routes: Vec<ShardRoute>,
+    /// The release that each peer ran when it last connected. Only the first worker knows them.
+    releases: BTreeMap<StoreId, String>,
     started: Instant,
     refreshes: u32,
     /// The counters from which rates are computed.
@@ -141,6 +143,7 @@ impl ViewKeeper {
         Self {
             view,
             all_routes: Vec::new(),
+            releases: BTreeMap::new(),
             for_scripts: None,
             routes_version: store.routes_version(),
             started: now,
@@ -241,6 +244,14 @@ impl ViewKeeper {
         }
     }
 
+    pub(crate) fn set_release(&mut self, store: StoreId, release: &str) {
+        self.releases.insert(store, release.to_owned());
+    }
+
+    pub(crate) fn release(&self, store: StoreId) -> Option<&String> {
+        self.releases.get(&store)
+    }
+
     /// Records the peer address that a store reports.
     pub(crate) fn peer_moved(&mut self, store: StoreId, address: &str) {
         if let Ok(peer) = address.parse::<HostPort>() {
@@ -283,6 +294,7 @@ impl ViewKeeper {
         self.view.stats.replicas_wanted = store.replicas();
         self.view.cluster_version = store.version();
         self.view.stats.awaits_version = store.awaits_version();
+        self.view.stats.is_upgrade_held = store.is_upgrade_held();
         self.view.key_events = store.key_events();
         self.view.is_atomic = store.is_atomic();
         if store.routes_version() != self.routes_version {

@@ -413,6 +413,14 @@ impl StateMachine for Controller {
         self.first.as_ref().map(|first| first.replicas)
     }
 
+    fn remaining_stores(&self) -> Vec<StoreId> {
+        let stores = self
+            .first
+            .iter()
+            .flat_map(|first| self.store_infos(first).into_keys());
+        stores.collect()
+    }
+
     fn version_switch(&self, speaks: &dyn Fn(StoreId) -> Option<u16>) -> Option<ControlCommand> {
         self.next_version(speaks)
             .map(|version| ControlCommand::Switch { version })

@@ -3,11 +3,9 @@
 //!
 //! A node stops at an entry that it cannot decode. So nothing new is written until every store that was not removed is
 //! connected to the controller's leader and supports the new version. Then the log records the switch, and older nodes
-//! are refused from then on.
+//! are refused from then on. An operator can postpone the switch; see `control/switching.rs` of the store.
 
-use std::collections::BTreeSet;
-
-use quorate_proto::{Answer, CLUSTER_VERSION_MIN, CommandError, Service};
+use quorate_proto::{Answer, CLUSTER_VERSION_MIN, CommandError};
 use quorate_storage::StoreId;
 use quorate_store::rsm::{RowChanges, StateMachine as _};
 
@@ -18,12 +16,7 @@ impl Controller {
     /// The newest version that every store supports, if it is newer than the one in force. A disconnected store
     /// prevents the switch, since it may come back with its old binary.
     pub(crate) fn next_version(&self, speaks: &dyn Fn(StoreId) -> Option<u16>) -> Option<u16> {
-        let first = self.first.as_ref()?;
-        let all: BTreeSet<StoreId> = first.stores.iter().chain(self.stores.keys()).copied().collect();
-        let mut known = all
-            .into_iter()
-            .filter(|store| self.service(*store) != Service::Removed)
-            .map(speaks);
+        let mut known = self.remaining_stores().into_iter().map(speaks);
         let least = known.try_fold(u16::MAX, |least, spoken| Some(least.min(spoken?)))?;
         (least != u16::MAX && least > self.version()).then_some(least)
     }

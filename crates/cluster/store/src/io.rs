@@ -59,6 +59,8 @@ pub enum Input {
         version: u16,
         /// The peer's lease settings. Older versions send none, and are assumed to have this store's.
         timing: Option<LeaseTiming>,
+        /// The peer's [`StoreOptions::hold_upgrades`].
+        holds_upgrades: bool,
     },
     /// As [`Input::PeerUp`], for a connection through a third store. It has no worker links, so the first worker sends for all.
     RelayedPeerUp {
@@ -68,6 +70,8 @@ pub enum Input {
         version: u16,
         /// The peer's timing.
         timing: Option<LeaseTiming>,
+        /// The peer's [`StoreOptions::hold_upgrades`].
+        holds_upgrades: bool,
     },
     /// The connection to a peer broke. Messages in flight may or may not have arrived.
     PeerDown {
@@ -100,6 +104,9 @@ pub enum Input {
     /// ([`Effects::stores`]). If the controller does not admit the store, a later call fails with
     /// [`crate::StoreError::NotAdmitted`].
     Register(Registration),
+    /// An operator finishes a held upgrade; for the first worker. The controller's leader proposes the switch unless
+    /// there are [obstacles](crate::Store::upgrade_obstacles). Other stores only check whether they have missed it.
+    FinishUpgrade,
     /// See [`Store::want_key_space`](crate::Store::want_key_space).
     WantKeySpace(KeySpace),
     /// The driver sends a command to the controller. The answer comes like that to a client's request. The store
@@ -272,6 +279,8 @@ pub struct StoreOptions {
     /// Settings of the controller's schedulers, for the time in which this store leads the controller. `None` switches
     /// them off.
     pub schedule: Option<Policy>,
+    /// Whether the cluster keeps its version after an upgrade, until [`Input::FinishUpgrade`]. One store is enough.
+    pub hold_upgrades: bool,
     /// Whether to move leaderships to each shard's preferred store. Ignored if the schedulers are on, since they move
     /// them too.
     pub spread_leaders: bool,
@@ -308,6 +317,7 @@ impl Default for StoreOptions {
             txn_retention_ms: 3 * 3_600_000,
             requests_max: 200_000,
             schedule: Some(Policy::default()),
+            hold_upgrades: false,
             spread_leaders: true,
             low_space_bytes: 256 << 20,
             seed: 0,

@@ -65,6 +65,7 @@ pub use api::{
     ClientOutcome, ClientRequest, Deferred, FastPath, Notice, ReadFrom, Refusal, RequestId, RouteMode,
     ShardRoute, Target,
 };
+pub use control::UpgradeObstacles;
 pub use counters::{Counter, Counters};
 pub use error::StoreError;
 pub use host::health::HealthStatus;

@@ -100,6 +100,21 @@ pub(super) fn unknown_slots(shards: &[Row]) -> u64 {
 
 /// Sends a subcommand of `QUORATE` to every store, and returns the one-word reply of each that answers.
 pub(super) fn ask_all_stores(target: &Target, subcommand: &str) -> Result<Vec<(u64, String)>, Failure> {
+    with_all_stores(target, |ask| match ask(&[b"QUORATE", subcommand.as_bytes()])? {
+        Reply::Simple(word) => Some(word),
+        Reply::Bulk(word) => Some(String::from_utf8_lossy(&word).into_owned()),
+        _ => None,
+    })
+}
+
+/// Sends a command to one store. `None` if there is no reply.
+type Ask<'a> = &'a mut dyn FnMut(&[&[u8]]) -> Option<Reply>;
+
+/// Runs `talk` for every store that was not removed and accepts a connection, and returns its results.
+pub(super) fn with_all_stores<T>(
+    target: &Target,
+    talk: impl Fn(Ask<'_>) -> Option<T>,
+) -> Result<Vec<(u64, T)>, Failure> {
     let rows = Listing::stores(target)?.rows.into_iter().map(as_registered);
     let rows = Vec::from_iter(rows.filter(|row| row.text("service") != "removed"));
     // Resolve all names concurrently, so that several dead ones cost only one timeout.
@@ -108,12 +123,8 @@ pub(super) fn ask_all_stores(target: &Target, subcommand: &str) -> Result<Vec<(u
     let resolved = BTreeSet::from_iter(resolved.flatten());
     let ask = |row: &Row| {
         let mut client = target.node(resolved.get(row.text("client"))?).ok()?;
-        let word = match client.command(&[b"QUORATE", subcommand.as_bytes()]).ok()? {
-            Reply::Simple(word) => word,
-            Reply::Bulk(word) => String::from_utf8_lossy(&word).into_owned(),
-            _ => return None,
-        };
-        Some((row["store"].as_u64()?, word))
+        let result = talk(&mut |words| client.command(words).ok())?;
+        Some((row["store"].as_u64()?, result))
     };
     Ok(rows.iter().filter_map(ask).collect())
 }

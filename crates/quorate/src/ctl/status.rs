@@ -9,6 +9,7 @@ use serde_json::json;
 use super::rows::{self, Fields as _, Row, ids, rows, unknown_slots};
 use super::shortage::{self, Capacity, has_leader};
 use super::table::{Format, counted, named, size, subject};
+use super::upgrade::Versions;
 use super::zones::Risks;
 use crate::cli::Failure;
 use crate::client::Reply;
@@ -45,6 +46,7 @@ struct Answer {
     version: String,
     /// The version of the cluster as the store knows it, and the newest that it supports. Older releases tell neither.
     cluster_versions: Option<(u64, u64)>,
+    is_upgrade_held: bool,
     warnings: Vec<String>,
     /// The stores to which it has no direct connection.
     unconnected: BTreeSet<u64>,
@@ -69,6 +71,7 @@ pub(super) fn run(target: &Target, format: Format) -> Result<(), Failure> {
             "stores-down": seen.down,
             "stores-not-connected": seen.cut_links(),
             "cluster-version": seen.cluster_version(),
+            "upgrade-held": seen.is_upgrade_held(),
             "controller-answers": !seen.is_one_view,
             "shards": seen.data_shards(),
             "shards-without-leader": seen.leaderless(),
@@ -184,6 +187,15 @@ impl ClusterStatus {
         (self.cluster_version()? < by_all).then_some(by_all)
     }
 
+    /// Whether the cluster version waits for an operator. After the switch, a store may be behind and still report a hold.
+    fn is_upgrade_held(&self) -> bool {
+        let answers = || self.answers.values().flatten();
+        let newest = answers()
+            .filter_map(|answer| Some(answer.cluster_versions?.0))
+            .max();
+        answers().any(|answer| answer.is_upgrade_held && answer.cluster_versions.map(|of| of.0) == newest)
+    }
+
     /// The pairs of stores that are both up, and have no direct connection.
     fn cut_links(&self) -> BTreeSet<(u64, u64)> {
         let up = &ids(&self.stores, "store", |_| true) - &self.down;
@@ -245,9 +257,13 @@ impl ClusterStatus {
                 format!("stores {one} and {other} are up but not connected{more}; check the network")
             }),
             self.shortage.clone(),
-            self.awaited_version().map(|version| {
-                format!("not all stores have switched to cluster version {version} yet; that takes seconds")
-            }),
+            self.awaited_version()
+                .filter(|_| !self.is_upgrade_held())
+                .map(|version| {
+                    format!(
+                        "not all stores have switched to cluster version {version} yet; that takes seconds"
+                    )
+                }),
             of(
                 "store",
                 &self.stores_with("full"),
@@ -292,9 +308,15 @@ impl ClusterStatus {
                 .iter()
                 .map(|(version, stores)| format!("{version} on {}", named("store", stores)));
             warnings.push(format!(
-                "mixed versions, {}; finish the upgrade",
+                "mixed versions, {}; run one release on all",
                 Vec::from_iter(each).join(", ")
             ));
+        }
+        if self.is_upgrade_held() {
+            warnings.push(
+                "the upgrade is held, so nodes can go back; `quorate ctl finish-upgrade` makes it final"
+                    .to_owned(),
+            );
         }
         // Nodes mostly warn of the same things, at other addresses.
         let mut warned = BTreeMap::<&str, (BTreeSet<u64>, BTreeSet<u64>)>::new();
@@ -438,13 +460,8 @@ impl Answer {
     fn ask(target: &Target, address: &str) -> Result<Self, String> {
         let mut client = target.node(address).map_err(|failure| failure.message)?;
         let mut ask = |words: &[&[u8]]| client.command(words).map_err(|error| error.to_string());
-        let info = text_of(&ask(&[b"INFO", b"server"])?);
-        let field = |name: &str| {
-            info.lines()
-                .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
-        };
-        let number = |name: &str| field(name)?.parse::<u64>().ok();
-        let mut version = field("quorate_version").unwrap_or("unknown").to_owned();
+        let versions = Versions::of(&text_of(&ask(&[b"INFO", b"server"])?));
+        let mut version = versions.release;
         let warnings = match ask(&[b"QUORATE", b"WARNINGS"])? {
             Reply::Array(warnings) => warnings.iter().map(text_of).collect(),
             // The first release has the same number as some later builds.
@@ -460,7 +477,8 @@ impl Answer {
         let (stores, replicas) = (list(b"STORES")?, list(b"STATUS")?);
         Ok(Self {
             version,
-            cluster_versions: number("quorate_cluster_version").zip(number("quorate_cluster_version_max")),
+            cluster_versions: versions.cluster,
+            is_upgrade_held: versions.is_held,
             warnings,
             unconnected: ids(&stores, "store", |row| {
                 row.number("up") == Some(0) || row.number("relayed") == Some(1)
@@ -532,6 +550,20 @@ mod tests {
     }
 
     #[test]
+    fn a_held_upgrade_is_a_warning_until_one_store_has_switched() {
+        let mut seen = cluster(3, 3);
+        for answer in seen.answers.values_mut().flatten() {
+            (answer.cluster_versions, answer.is_upgrade_held) = (Some((11, 15)), true);
+        }
+        assert!(seen.problems().is_empty());
+        assert!(seen.warnings()[0].starts_with("the upgrade is held"));
+        let first = seen.answers.values_mut().flatten().next().unwrap();
+        (first.cluster_versions, first.is_upgrade_held) = (Some((15, 15)), false);
+        assert!(seen.problems()[0].starts_with("not all stores have switched"));
+        assert!(seen.warnings().is_empty());
+    }
+
+    #[test]
     fn warnings_are_gathered_and_are_no_problems() {
         let mut seen = cluster(4, 8);
         assert_eq!(
@@ -557,7 +589,7 @@ mod tests {
         assert_eq!(
             seen.warnings(),
             [
-                "mixed versions, 0.2.0 on stores 2, 3, 0.3.0 on store 1; finish the upgrade",
+                "mixed versions, 0.2.0 on stores 2, 3, 0.3.0 on store 1; run one release on all",
                 "stores 1, 2: each of ports 7001, 7201 serves anybody",
                 "store 2: the node's certificate expires",
                 "store 4 cannot be asked from here: no route",

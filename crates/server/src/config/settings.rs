@@ -343,6 +343,16 @@ settings! {
         replace_after_s: Seconds as u32 = 1800, in 30..=2_592_000;
     }
 
+    "Upgrades" {
+        /// Keep the cluster version after an upgrade, so that nodes can go back to the previous release until
+        /// `quorate ctl finish-upgrade`.
+        ///
+        /// One node with it holds the whole cluster. It can stay set for later upgrades, and does not delay a new cluster.
+        /// 0.1.2 refuses the flag and the key, but ignores the variable. See [upgrading.md](upgrading.md#upgrading-with-a-way-back).
+        #[arg(num_args = 0..=1, default_missing_value = "on", hide_short_help = true)]
+        hold_upgrades: Switch as bool = Switch::Off;
+    }
+
     "Logs" {
         /// What is logged: `off`, `error`, `warn`, `info`, `debug` or `trace`. Modules can have their own level:
         /// `info,quorate_store=debug`.

@@ -33,6 +33,7 @@ impl Settings {
                 replace_after_us: u64::from(self.replace_after_s) * 1_000_000,
                 ..Policy::default()
             }),
+            hold_upgrades: self.hold_upgrades,
             seed,
             ..usual
         }

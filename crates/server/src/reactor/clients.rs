@@ -5,7 +5,7 @@ use std::io::Write as _;
 
 use quorate_resp::wire::{RespValue, Writer};
 use quorate_resp::{ClientContext, ClientSession, NodeCommand, Totals};
-use quorate_store::{ClientOutcome, JobKind, ReplicaStatus, RequestId, worker_of};
+use quorate_store::{ClientOutcome, Input, JobKind, ReplicaStatus, RequestId, worker_of};
 
 use super::Reactor;
 use super::client_lists::first_client_id;
@@ -174,9 +174,16 @@ impl Reactor {
                         .map_err(RunError::os("starting a thread for jobs"))
                 })
             }
+            Ok(Question::FinishUpgrade) => self.on_worker(0, move |first| first.finish_upgrade(id)),
             Ok(Question::Status) => self.on_worker(0, move |first| first.gather_status(id, Vec::new())),
             Err(text) => self.end_pending_action(id, |writer| RespValue::Error(text).write(writer)),
         }
+    }
+
+    fn finish_upgrade(&mut self, id: RequestId) -> Result<(), RunError> {
+        let reply = node_command::finish_upgrade(self.store.version(), self.store.upgrade_obstacles());
+        self.store.handle(self.times, Input::FinishUpgrade)?;
+        self.end_pending_action(id, move |writer| reply.write(writer))
     }
 
     /// For QUORATE STATUS: adds this worker's replicas, and passes the list to the next worker. The last one replies.

@@ -104,7 +104,8 @@ impl Reactor {
                         links.learn_address(store, &mut self.view)?;
                     }
                     let announced = AnnouncedSettings(settings);
-                    let timing = announced.timing();
+                    let (timing, holds_upgrades) = (announced.timing(), announced.holds_upgrades());
+                    self.view.set_release(store, announced.release(version));
                     if let Some(map) = &mut self.grpc_map {
                         map.peer_up(store, &announced);
                     }
@@ -114,6 +115,7 @@ impl Reactor {
                             store,
                             version,
                             timing,
+                            holds_upgrades,
                         };
                         self.store.handle(self.times, up)?;
                         continue;
@@ -124,6 +126,7 @@ impl Reactor {
                             store,
                             version,
                             timing,
+                            holds_upgrades,
                         },
                     )?;
                     if let Some(link) = self.store.link(store) {

@@ -190,6 +190,8 @@ impl World {
                 }
             }
             Event::Upgrade { node } => cluster.upgrade(node),
+            Event::RollBack { node } => cluster.roll_back(node),
+            Event::FinishUpgrade => cluster.finish_upgrade(),
             Event::Resume { node } => cluster.nodes[node].resume(&mut cluster.sim),
             Event::Freed { node } => cluster.nodes[node].disks.free(cluster.sim.now_us),
             Event::Connect { a, b } => return cluster.connect(a, b),

@@ -68,6 +68,7 @@ pub(crate) fn send_late() {
         store: PEER,
         version: Feature::WorkerLinks.since() - 1,
         timing: None,
+        holds_upgrades: false,
     };
     for reconnects in [false, true] {
         let [mut first, mut second] = two_workers();
@@ -97,6 +98,7 @@ pub(crate) fn use_an_old_worker_link() {
         store: PEER,
         version: CLUSTER_VERSION_MAX,
         timing: None,
+        holds_upgrades: false,
     };
     for (number, replaced_at) in [(1, 0), (1, 1), (1, 2), (2, 0), (2, 2)] {
         let [mut first, mut second] = two_workers();

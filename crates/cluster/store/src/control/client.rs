@@ -3,7 +3,7 @@
 //! A command is an ordinary write to shard 0 under one of this store's exactly-once sessions (S6). It is retried until
 //! it is answered, and the session deduplicates the retries. It can still run twice if shard 0 has forgotten the
 //! session (S3) or this process restarts, so every command must tolerate that. Ids that are allocated twice, for
-//! example, are merely wasted.
+//! example, are merely wasted. Only a switch of the cluster version gets a single attempt.
 //!
 //! Codes such as S6 name rules in `docs/internals/rules.md`.
 
@@ -124,6 +124,11 @@ impl ControllerClient {
                 sent.session = new_session(host, shards, own, times);
             }
             ClientOutcome::Redirect { .. } | ClientOutcome::NotApplied(_) | ClientOutcome::Unknown(_) => {}
+        }
+        // A switch rests on the releases that the stores ran when it was proposed. One may be rolled back before a retry.
+        if matches!(sent.command, ControlCommand::Switch { .. }) {
+            own.ended(&sent.session);
+            self.commands.remove(&id.0);
         }
         None
     }

@@ -12,7 +12,7 @@
 //! | `survey` | measures the sizes of shards |
 //! | `collector` | drives MVCC garbage collection, on the controller's leader |
 //! | `key_spaces` | requests the creation of on-demand key spaces |
-//! | `switching` | raises the cluster version after a rolling upgrade |
+//! | `switching` | raises the cluster version after a rolling upgrade, or holds it |
 //! | `atomic` | distributes the setting that makes multi-slot writes atomic |
 
 mod atomic;
@@ -27,3 +27,4 @@ pub(crate) mod survey;
 mod switching;
 
 pub(crate) use state::Control;
+pub use switching::UpgradeObstacles;

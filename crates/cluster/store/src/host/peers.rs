@@ -14,6 +14,8 @@ pub(crate) struct PeerTable {
     up: BTreeMap<StoreId, PeerLink>,
     /// The connected peers whose `LeaseTiming` differs from this store's.
     other_timing: BTreeSet<StoreId>,
+    /// The connected peers that hold upgrades. Only the first worker knows them.
+    holding_upgrades: BTreeSet<StoreId>,
     /// How many connections have come up so far, which gives each its number. All workers assign the same numbers,
     /// since they learn of the same connections in the same order.
     links: u64,
@@ -56,6 +58,13 @@ impl PeerTable {
     pub(crate) fn down(&mut self, store: StoreId) {
         self.up.remove(&store);
         self.other_timing.remove(&store);
+        self.holding_upgrades.remove(&store);
+    }
+    pub(crate) fn note_upgrade_hold(&mut self, store: StoreId) {
+        self.holding_upgrades.insert(store);
+    }
+    pub(crate) fn any_holds_upgrades(&self) -> bool {
+        !self.holding_upgrades.is_empty()
     }
     pub(crate) fn has_met_older(&self) -> bool {
         self.has_met_older

@@ -71,8 +71,8 @@ pub(crate) use requests::{
 };
 pub use rounds::{Round, Rounded};
 pub(crate) use rounds::{RoundEnd, RoundOf};
-pub(crate) use rows::{data_ranges, export, feature_of_pair, import_key, split_off};
-pub use rows::{digest, value};
+pub(crate) use rows::{data_ranges, export, import_key, split_off};
+pub use rows::{digest, feature_of_pair, value};
 pub(crate) use services::Services;
 pub(crate) use split_search::SplitSearch;
 pub(crate) use verdicts::{Admission, Encoded, Released, Served};

@@ -61,7 +61,8 @@ pub(crate) fn import_key(space: Space, exported: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// The feature that has introduced rows like this one.
-pub(crate) fn feature_of_pair(key: &[u8], value: &Bytes) -> Option<Feature> {
+#[must_use]
+pub fn feature_of_pair(key: &[u8], value: &Bytes) -> Option<Feature> {
     kv::feature_of_pair(key, value).or_else(|| quorate_model_ordered::feature_of_pair(key, value))
 }
 

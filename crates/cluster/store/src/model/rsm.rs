@@ -178,6 +178,11 @@ pub trait StateMachine: Send {
         None
     }
 
+    /// The stores that were not removed, in ascending order, including first members that have not registered.
+    fn remaining_stores(&self) -> Vec<StoreId> {
+        Vec::new()
+    }
+
     /// The command that switches the cluster to a newer version, once every store knows one. `version_of` returns the
     /// newest version that a store knows, and `None` for a store that is not connected to this leader.
     fn version_switch(&self, _version_of: &dyn Fn(StoreId) -> Option<u16>) -> Option<ControlCommand> {

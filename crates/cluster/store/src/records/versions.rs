@@ -32,6 +32,22 @@ pub(crate) struct ClusterVersion {
     announced: u16,
     /// The version that was in force when the store was opened.
     at_open: u16,
+    /// The newest version that the controller itself has told this worker. An entry or a snapshot proves only a lower bound.
+    of_controller: u16,
+    /// Set by the first worker at each tick, and copied by the others.
+    pub(crate) phase: Phase,
+}
+
+/// What a store expects of a cluster version that is lower than the newest it supports.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum Phase {
+    /// The store is new. It begins with the first version, and is about to learn the cluster's.
+    #[default]
+    Learning,
+    /// The version rises once all stores support a newer one.
+    Automatic,
+    /// The version stays until an operator finishes the upgrade.
+    Held,
 }
 
 impl ClusterVersion {
@@ -46,6 +62,11 @@ impl ClusterVersion {
             in_force,
             announced: in_force,
             at_open: in_force,
+            of_controller: CLUSTER_VERSION_MIN,
+            phase: match in_force {
+                CLUSTER_VERSION_MIN => Phase::Learning,
+                _ => Phase::Automatic,
+            },
         })
     }
 
@@ -53,15 +74,22 @@ impl ClusterVersion {
         self.in_force
     }
 
-    /// Whether the store was opened with the first version, and the newest one is not in force yet.
-    pub(crate) fn is_first_switch_due(&self) -> bool {
-        self.at_open == CLUSTER_VERSION_MIN && self.in_force < CLUSTER_VERSION_MAX
+    /// Whether the store was opened with a later version than the first, or has put one of the controller's in force.
+    pub(crate) fn is_known(&self) -> bool {
+        self.at_open > CLUSTER_VERSION_MIN
+            || (CLUSTER_VERSION_MIN + 1..=self.in_force).contains(&self.of_controller)
+    }
+
+    /// Whether the newest version is not in force, for this reason.
+    pub(crate) fn is_behind(&self, phase: Phase) -> bool {
+        self.phase == phase && self.in_force < CLUSTER_VERSION_MAX
     }
 
     /// Notes a version that the controller has announced. Returns true if it is newer than any known. The caller must
     /// then make its record durable, and call `record_is_durable`.
     pub(crate) fn switched(&mut self, version: u16) -> Result<bool, StoreError> {
         check_known(version)?;
+        self.of_controller = self.of_controller.max(version);
         let is_news = version > self.announced;
         self.announced = self.announced.max(version);
         Ok(is_news)

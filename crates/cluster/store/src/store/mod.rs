@@ -145,12 +145,14 @@ impl Store {
                 store,
                 version,
                 timing,
-            } => self.connected(times, store, Path::Direct, version, timing)?,
+                holds_upgrades,
+            } => self.connected(times, store, Path::Direct, version, timing, holds_upgrades)?,
             Input::RelayedPeerUp {
                 store,
                 version,
                 timing,
-            } => self.connected(times, store, Path::Relayed, version, timing)?,
+                holds_upgrades,
+            } => self.connected(times, store, Path::Relayed, version, timing, holds_upgrades)?,
             Input::PeerDown { store } => {
                 self.host.team.tell_all(Note::PeerDown { store });
                 self.peer_down(store);
@@ -162,6 +164,7 @@ impl Store {
             Input::Register(registration) => {
                 self.control.client.set_registration(&mut self.host, registration);
             }
+            Input::FinishUpgrade => self.control.finish_upgrade(&mut self.host, &self.shards),
             Input::AskController { id, command } => {
                 self.host.actions.ask_controller(command, Purpose::Driver(id))
             }

@@ -30,6 +30,7 @@ impl Store {
         path: Path,
         version: u16,
         timing: Option<LeaseTiming>,
+        holds_upgrades: bool,
     ) -> Result<(), StoreError> {
         self.host.team.tell_all(Note::PeerUp {
             store,
@@ -37,7 +38,11 @@ impl Store {
             version,
             timing,
         });
-        self.peer_up(times, store, path, version, timing)
+        self.peer_up(times, store, path, version, timing)?;
+        if holds_upgrades {
+            self.host.peers.note_upgrade_hold(store);
+        }
+        Ok(())
     }
 
     pub(super) fn peer_up(

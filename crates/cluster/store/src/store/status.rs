@@ -15,6 +15,7 @@ use quorate_storage::{ClusterId, Incarnation, ShardId, StoreId};
 use super::Store;
 use super::under_replicated::voters;
 use crate::api::ShardRoute;
+use crate::control::UpgradeObstacles;
 use crate::control::heartbeats::leadership;
 use crate::counters::Counters;
 use crate::error::StoreError;
@@ -22,6 +23,7 @@ use crate::host::health::HealthStatus;
 use crate::model;
 use crate::model::rsm::{CONTROLLER, rows};
 use crate::records::descriptor::{self, Applied, Descriptor};
+use crate::records::versions::Phase;
 use crate::repair::rebuild::RebuildStatus;
 use crate::replica::Replica;
 use crate::replica::steps::is_settled;
@@ -319,7 +321,25 @@ impl Store {
     /// starts at the first version, so a missing feature is then expected in a moment, without an upgrade.
     #[must_use]
     pub fn awaits_version(&self) -> bool {
-        self.host.version.is_first_switch_due() && !self.host.peers.has_met_older()
+        self.host.version.is_behind(Phase::Learning) && !self.host.peers.has_met_older()
+    }
+
+    /// Whether this store supports a newer version than the cluster's, and it or a connected peer holds the upgrade.
+    #[must_use]
+    pub fn is_upgrade_held(&self) -> bool {
+        self.host.version.is_behind(Phase::Held)
+    }
+
+    /// What keeps an upgrade from being finished. `None` unless this worker leads the controller.
+    #[must_use]
+    pub fn upgrade_obstacles(&self) -> Option<UpgradeObstacles> {
+        self.control.upgrade_obstacles(&self.host, &self.shards)
+    }
+
+    /// The protocol version of the connection to a peer: the newest that both support.
+    #[must_use]
+    pub fn peer_version(&self, store: StoreId) -> Option<u16> {
+        self.host.peers.version(store)
     }
 
     /// Whether `MSET`, `DEL`, `UNLINK` and flushes over several slots are to be atomic.

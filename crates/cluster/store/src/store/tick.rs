@@ -108,7 +108,7 @@ impl Store {
 
     /// The periodic work that only the first worker does. Returns a request to read the users, if one is due.
     fn store_tick(&mut self, times: Times) -> Result<Option<ClientRequest>, StoreError> {
-        self.control.version_tick(&mut self.host, &self.shards, times)?;
+        self.control.version_tick(&mut self.host, &self.shards)?;
         self.control.atomic_tick(&mut self.host, &self.shards)?;
         Ok(self.update_users(|store| {
             store

@@ -34,6 +34,7 @@ impl Store {
                 is_full: host.health.is_full(),
                 replicas: self.control.replicas(),
                 is_atomic: self.control.is_atomic(),
+                version_phase: host.version.phase,
             };
             self.worker_sync.condition(host, condition);
             self.worker_sync.replicas(host, &self.shards);
@@ -77,6 +78,7 @@ impl Store {
                 host.deadlines.hold_up_until(condition.held_up_until_us);
                 if message.from == FIRST_WORKER {
                     host.health.note_full(condition.is_full);
+                    host.version.phase = condition.version_phase;
                     self.control.follow_atomic(condition.is_atomic);
                 }
                 host.team.note_condition(message.from, condition);

@@ -17,6 +17,7 @@ use crate::api::{ClientOutcome, RequestId};
 use crate::io::{HEARTBEAT_EVERY_TICKS, LeaseTiming};
 use crate::pending::waiters::FollowerRead;
 use crate::records::descriptor::{Applied, Descriptor};
+use crate::records::versions::Phase;
 
 /// Ticks after which a [`Report`] is too old to be used in a heartbeat. Workers report twice as often.
 pub(crate) const REPORT_TICKS_MAX: u64 = 2 * HEARTBEAT_EVERY_TICKS;
@@ -98,6 +99,7 @@ pub(crate) struct Condition {
     pub(crate) is_full: bool,
     pub(crate) replicas: Option<u8>,
     pub(crate) is_atomic: bool,
+    pub(crate) version_phase: Phase,
 }
 
 /// A worker's part of the store's heartbeats.

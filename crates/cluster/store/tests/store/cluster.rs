@@ -145,6 +145,7 @@ impl Cluster {
                         store,
                         version,
                         timing: None,
+                        holds_upgrades: false,
                     },
                 )
                 .unwrap();
@@ -157,6 +158,7 @@ impl Cluster {
                         store,
                         version,
                         timing: None,
+                        holds_upgrades: false,
                     },
                 )
                 .unwrap();

@@ -84,6 +84,10 @@ pub(crate) fn check(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
             let (command, argument) = survey_right(Subject::Stop { reserves });
             (request.command, request.first_argument) = (command, argument.as_bytes());
         }
+        // The previous release must be able to read the rules during a held upgrade, so they cannot name this.
+        "quorate" if args.is(1, "finishupgrade") => {
+            (request.command, request.first_argument) = ("quorate|store", b"store")
+        }
         "quorate" => {
             subcommand = format!(
                 "quorate|{}",

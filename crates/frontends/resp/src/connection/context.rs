@@ -176,6 +176,8 @@ pub struct NodeStats {
     /// Whether the store is new and expects the cluster to switch to the newest version soon, because it has met no
     /// older node.
     pub awaits_version: bool,
+    /// Whether the node supports a newer cluster version, which waits for an operator to finish the upgrade.
+    pub is_upgrade_held: bool,
 }
 
 /// Limits for clients.

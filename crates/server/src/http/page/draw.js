@@ -67,6 +67,7 @@ function drawNodes(cluster) {
     [term("node", "Node"), "", name],
     ["State", "", (node) => [stateOf(node), node.state === "down" && el("small", null, ` ${span(node["silent-ms"] / 1000)}`)]],
     ["Address", "wide", (node) => node.client ?? NONE],
+    ["Release", "wide", (node) => node.version ?? NONE],
     nodes.some((node) => node.labels?.length) && ["Labels", "wide.labels", labels],
     controller && [term("source", "Controller"), "wide.quiet", control],
     [term("replica", "Shards"), "number", (node) => count(node.holds.length)],
@@ -183,7 +184,7 @@ function chart({ history, minutes }, column, title, names, format) {
 /** `busy`: the share of a core that the process took lately. */
 function drawHere({ status, history }, busy) {
   const { node, process } = status;
-  fill($("origin"), `Node ${node.store} of cluster ${node.cluster.slice(0, 8)} · version ${status.version} · up for ${span(status.uptime_s)}`);
+  fill($("origin"), `Node ${node.store} of cluster ${node.cluster.slice(0, 8)} · release ${status.version} · cluster version ${node.cluster_version} · up for ${span(status.uptime_s)}`);
   fill($("here-title"), `Node ${node.store} only`);
   // A node that has just started would fill only a corner of five minutes.
   const lately = { history, minutes: Math.min(5, Math.ceil((history[0]?.[0] || 1) / 60_000)) };

@@ -4,7 +4,7 @@
  * list of stores that the controller gave: the way to other nodes' pages is needed most when it is away. */
 function survey(overview, told, registry) {
   const here = overview.status.node;
-  const nodes = surveyNodes(here, told, registry);
+  const nodes = surveyNodes(overview.status, told, registry);
   const shards = surveyShards(overview, told, nodes);
   for (const node of nodes.values()) {
     node.holds = shards.filter((shard) => shard.id !== 0 && shard.stores.includes(node.id));
@@ -19,8 +19,8 @@ function survey(overview, told, registry) {
   };
 }
 
-function surveyNodes(here, told, registry) {
-  const own = { store: here.store, ...here.addresses, connected: true, "free-bytes": here.disk_available_bytes, full: here.disk_full, slow: here.disk_slow };
+function surveyNodes({ node: here, version }, told, registry) {
+  const own = { store: here.store, version, ...here.addresses, connected: true, "free-bytes": here.disk_available_bytes, full: here.disk_full, slow: here.disk_slow };
   const rows = new Map();
   for (const row of [...(told?.stores ?? registry.map(({ store, http, labels, service }) => ({ store, http, labels, service }))), ...here.peers, own]) {
     const before = rows.get(row.store);
@@ -146,6 +146,7 @@ function findings({ here, nodes, shards, controller }, status, controllerError) 
   else if (controllerError) add("warn", "The controller does not answer", "Nothing is moved or replaced until most of its nodes are back.", "source");
   if (here.shards_behind) add("warn", `A follower is behind in ${some(here.shards_behind, "shard")} that this node leads`, "If that lasts, look at its disk and network.", "replica");
   if (!status.ready && !(unled.length && status.not_ready_because.startsWith("no leader"))) add("warn", "This node is not ready", sentence(status.not_ready_because), "ready");
+  if (here.upgrade_held) add("warn", `The upgrade is held at cluster version ${here.cluster_version}`, "Nodes can go back to the previous release until you run quorate ctl finish-upgrade.", "upgrade");
   for (const warning of here.warnings) add("warn", "This node warns", sentence(warning));
   return found;
 }

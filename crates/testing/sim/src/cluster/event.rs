@@ -27,6 +27,10 @@ pub(crate) enum Event {
     Start { node: usize },
     /// A node gets the newest release, and is restarted.
     Upgrade { node: usize },
+    /// A node gets the older release again, and is restarted.
+    RollBack { node: usize },
+    /// An operator tries to finish a held upgrade.
+    FinishUpgrade,
     /// A pause ends.
     Resume { node: usize },
     /// A full disk has free space again.

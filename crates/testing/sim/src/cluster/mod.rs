@@ -35,10 +35,11 @@ mod sessions;
 mod sim;
 mod translation;
 mod turn;
+mod upgrades;
 mod views;
 mod worker;
 
-use quorate_proto::{CLUSTER_VERSION_MAX, CircuitBody, PeerMessage, Service, SnapshotState};
+use quorate_proto::{CircuitBody, PeerMessage, Service, SnapshotState};
 use quorate_raft::ReplicaId;
 use quorate_storage::ShardId;
 use quorate_store::{Bootstrap, Input};
@@ -98,24 +99,8 @@ impl Cluster {
             ended: Vec::new(),
         };
         (0..cluster.nodes.len()).for_each(|node| cluster.start_soon(node));
-        if let Some(upgrade) = cluster.sim.plan.upgrade.clone() {
-            for (node, at_us) in upgrade.at_us.into_iter().enumerate() {
-                cluster.nodes[node].set_release(upgrade.from);
-                cluster.sim.at(at_us, Event::Upgrade { node });
-            }
-        }
+        cluster.schedule_upgrade();
         cluster
-    }
-
-    /// Installs the newest release on a node, and tells its process to shut down.
-    pub(crate) fn upgrade(&mut self, node: usize) {
-        let state = &mut self.nodes[node];
-        state.installed_release = CLUSTER_VERSION_MAX;
-        if state.is_up() && state.release < CLUSTER_VERSION_MAX {
-            self.sim
-                .record(&[13, node as u64], || format!("n{} is to be upgraded", node + 1));
-            state.shut_down(&mut self.sim);
-        }
     }
 
     /// Schedules a node's start and its connection attempts.
@@ -342,6 +327,7 @@ impl Cluster {
                 store,
                 version: self.nodes[side].release.min(self.nodes[other].release),
                 timing: Some(self.sim.plan.timing_of(other)),
+                holds_upgrades: self.sim.plan.holds_upgrades(other),
             };
             self.input(side, up);
         }

@@ -313,8 +313,7 @@ impl Node {
         sim.counts.turns += 1;
         let times = self.clock.times(sim.now_us);
         let process = self.process.as_mut()?;
-        let timing_of = |store| sim.plan.timing_of(node_of(store));
-        let turn = match process.run_circuits(times, &self.disks.engine, timing_of) {
+        let turn = match process.run_circuits(times, &self.disks.engine, &sim.plan) {
             Ok(()) => process.turn(times, sim.plan.timing_of(self.at).tick_us),
             Err(stop) => Turn {
                 mono_us: times.mono_us,

@@ -17,15 +17,16 @@ use quorate_storage::log::{LogOptions, LogSet, OpenError};
 use quorate_storage::{Identity, ShardId, StoreId};
 use quorate_store::rsm::StateMachine;
 use quorate_store::{
-    Bootstrap, Counters, Input, LeaseTiming, Registration, ReplicaStatus, Store, StoreOptions, Times,
-    worker_of,
+    Bootstrap, Counters, Input, Registration, ReplicaStatus, Store, StoreOptions, Times, worker_of,
 };
 use quorate_transport::PeerEvent;
 
+use super::node::node_of;
 use super::relaying::Relaying;
 use super::sessions::{Arrival, Sessions};
 use super::turn::{Connection, Stop, Turn};
 use super::worker::{ROUNDS_MAX, Worker};
+use crate::plan::Plan;
 use crate::rng::Rng;
 
 /// A worker is descheduled in one of this many turns.
@@ -222,14 +223,9 @@ impl Process {
         }
     }
 
-    /// Runs the relay logic before a turn. `timing_of` gives a peer's lease timing, which the server reads from the
-    /// peer's settings.
-    pub(crate) fn run_circuits(
-        &mut self,
-        times: Times,
-        disk: &ModelDisk,
-        timing_of: impl Fn(StoreId) -> LeaseTiming,
-    ) -> Result<(), Stop> {
+    /// Runs the relay logic before a turn. `plan` gives a peer's settings, which the server reads from its
+    /// handshake.
+    pub(crate) fn run_circuits(&mut self, times: Times, disk: &ModelDisk, plan: &Plan) -> Result<(), Stop> {
         let (first, mut stop) = (&mut self.workers[0].store, None);
         let tick_at_us = (times.mono_us >= self.next_tick_us).then_some(times.mono_us);
         let events = self.relaying.run(tick_at_us, |peer| {
@@ -244,7 +240,8 @@ impl Process {
                 PeerEvent::Up { store, version, .. } => Input::RelayedPeerUp {
                     store,
                     version,
-                    timing: Some(timing_of(store)),
+                    timing: Some(plan.timing_of(node_of(store))),
+                    holds_upgrades: plan.holds_upgrades(node_of(store)),
                 },
                 PeerEvent::Down { store } => Input::PeerDown { store },
                 PeerEvent::Message { from, message } => Input::Peer { from, message },

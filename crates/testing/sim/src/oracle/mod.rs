@@ -21,7 +21,7 @@
 //! | every slot is in exactly one shard | | `ranges`, and by each store's routes `coverage` |
 //! | members are who they are said to be | rules M | `members` |
 //! | configs are numbered, whole and balanced | | `configs` |
-//! | a node gets only what its release knows | | `releases` |
+//! | a node gets and stores only what its release knows | G1, G2 | `releases` |
 //! | the log stays within its bounds | | `log_bounds` |
 //! | the schedulers make no shard less safe | | `tolerance` |
 //!

@@ -31,6 +31,7 @@ impl Oracles {
         let Some(process) = state.process.as_ref().filter(|_| !state.is_impostor()) else {
             return Ok(());
         };
+        releases::check_rows(cluster, node)?;
         let (times, options) = (
             state.clock.times(cluster.sim.now_us),
             cluster.sim.plan.store_of(node),

@@ -1,14 +1,17 @@
-//! Oracle for rolling upgrades: no node receives a message or entry that its release cannot decode, and the cluster
-//! only switches to a version that all its stores support. A real node would stop in either case.
+//! Oracle for rolling upgrades: no node receives a message or entry that its release cannot decode or starts on rows
+//! that it cannot read, and the cluster only switches to a version that all its stores support. A real node would stop in
+//! each case.
 //!
 //! All simulated nodes run the same code, so the oracle compares the version that each message needs with the release
 //! assigned to its receiver.
 
+use bytes::Bytes;
 use quorate_proto::{
     CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature, ForwardBody, Op, Outcome, PeerMessage, PubSubMessage,
     Query, feature_of,
 };
 use quorate_raft::{MessageBody, Payload};
+use quorate_store::inspect::feature_of_pair;
 use quorate_store::kv::has_several_slots;
 
 use crate::cluster::{Cluster, Turn, node_of};
@@ -32,7 +35,13 @@ pub(super) fn check(cluster: &mut Cluster, node: usize, turn: &Turn) -> Result<(
             continue;
         };
         coverage.mixed_messages += u64::from(receiver.release != sender.release);
-        if version_of(message) > receiver.release {
+        // The sender may still be connected to the process before a rollback. Its successor gets nothing from that
+        // connection.
+        let connected = sender
+            .process
+            .as_ref()
+            .and_then(|process| process.first().peer_version(*to));
+        if version_of(message) > receiver.release.max(connected.unwrap_or_default()) {
             let detail = format!(
                 "node {} sends store {to} of release {}: {message:?}",
                 node + 1,
@@ -62,6 +71,58 @@ pub(super) fn check(cluster: &mut Cluster, node: usize, turn: &Turn) -> Result<(
         coverage.upgrades_under_faults = 1;
     }
     Ok(())
+}
+
+/// Checks what a process finds in its engine when it starts. After a rollback, a newer release has written that.
+pub(super) fn check_rows(cluster: &Cluster, node: usize) -> Result<(), Violation> {
+    let state = &cluster.nodes[node];
+    let Some(process) = state
+        .process
+        .as_ref()
+        .filter(|_| state.release < CLUSTER_VERSION_MAX)
+    else {
+        return Ok(());
+    };
+    if cluster.sim.plan.upgrade.is_none() {
+        return Ok(());
+    }
+    for pair in process.first().engine().scan(&[], &[]) {
+        let (key, value) = pair.map_err(Violation::unreadable)?;
+        if version_of_row(&key, &value) > state.release {
+            let (node, release, key) = (node + 1, state.release, key.escape_ascii());
+            let detail = format!("node {node} of release {release} has the row \"{key}\": {value:?}");
+            return Violation::err("a node stores only what its release knows", detail);
+        }
+    }
+    Ok(())
+}
+
+/// The oldest release that can read a row; see docs/internals/formats-engine.md. A kind, length of key or format that is
+/// not listed here counts as new in the newest release.
+fn version_of_row(key: &[u8], value: &Bytes) -> u16 {
+    let is_listed = match (key, key.len()) {
+        // A store's own rows.
+        ([b'm', ..], 9) => value.first() <= Some(&4),
+        ([b'a' | b't' | b'f' | b'q', ..], 9) | (b"f" | b"u" | b"v", _) => value.first() == Some(&1),
+        ([b'b', ..], 9) | (b"k" | b"va", _) => true,
+        // The controller's rows, and the coordinator's decisions.
+        ([b'c', _, _, _, _, kind, ..], _) => b"\0abcdgikrstuv".contains(kind),
+        // Other rows of shards.
+        ([b'd' | b'e' | b'x' | b'o' | b'D' | b'E' | b'X', ..], _)
+        | ([b'p' | b'B', ..], 5)
+        | ([b'n', ..], 5 | 6)
+        | ([b's', ..], 5 | 21)
+        | ([b'w', ..], 33)
+        | ([b'g', ..], 15)
+        | ([b'G', ..], 13)
+        | ([b'h', ..], 7 | 8)
+        | ([b'H', ..], 5 | 6 | 15 | 16) => true,
+        _ => false,
+    };
+    match is_listed {
+        true => feature_of_pair(key, value).map_or(CLUSTER_VERSION_MIN, Feature::since),
+        false => CLUSTER_VERSION_MAX,
+    }
 }
 
 /// The oldest release that can read a message. A kind that is not listed here counts as new in the newest release.

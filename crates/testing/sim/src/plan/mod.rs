@@ -162,6 +162,13 @@ pub struct UpgradePlan {
     pub from: u16,
     /// For each founder, the virtual time at which it is upgraded.
     pub at_us: Vec<u64>,
+    /// The nodes with the setting `hold_upgrades`.
+    pub holders: Vec<usize>,
+    /// The nodes that go back to the older release during a held upgrade, with the times at which they do so and at which
+    /// they are upgraded again.
+    pub rollbacks: Vec<(usize, std::ops::Range<u64>)>,
+    /// From when on an operator tries to finish a held upgrade. It is after all rollbacks.
+    pub finish_us: Option<u64>,
 }
 
 /// All parameters of a run.
@@ -252,8 +259,15 @@ impl Plan {
             election_ticks,
             leases,
             clock_drift_max,
+            hold_upgrades: self.holds_upgrades(node),
             ..self.store.clone()
         }
+    }
+
+    pub(crate) fn holds_upgrades(&self, node: usize) -> bool {
+        self.upgrade
+            .as_ref()
+            .is_some_and(|upgrade| upgrade.holders.contains(&node))
     }
 
     pub(crate) fn labels_of(&self, node: usize) -> Labels {

@@ -25,9 +25,39 @@ impl UpgradePlan {
             .transactions
             .map_or(CLUSTER_VERSION_MIN, |_| Feature::CrossShard.since());
         let at_us = (0..plan.first).map(|_| rng.range(plan.fault_us / 5, plan.fault_us * 3 / 5));
-        (plan.first > 1).then(|| Self {
-            from: from.max(needed),
+        let mut upgrade = Self {
             at_us: at_us.collect(),
-        })
+            ..Self::from_version(from.max(needed))
+        };
+        // The first version cannot be held.
+        if upgrade.from > CLUSTER_VERSION_MIN && rng.one_in(3) {
+            upgrade.hold(&mut rng, plan);
+        }
+        (plan.first > 1).then_some(upgrade)
+    }
+
+    /// An upgrade in which nothing is scheduled, for scripted tests.
+    #[must_use]
+    pub fn from_version(from: u16) -> Self {
+        Self {
+            from,
+            at_us: Vec::new(),
+            holders: Vec::new(),
+            rollbacks: Vec::new(),
+            finish_us: None,
+        }
+    }
+
+    /// Upgrades earlier, takes some founders back and forward again, and finishes. Any store may be removed meanwhile, so
+    /// all hold the upgrade.
+    fn hold(&mut self, rng: &mut Rng, plan: &Plan) {
+        let tenth_us = plan.fault_us / 10;
+        self.holders = (0..(plan.nodes + plan.spares) as usize).collect();
+        self.at_us.iter_mut().for_each(|at_us| *at_us /= 2);
+        for node in 0..plan.first as usize {
+            let back = rng.range(4 * tenth_us, 5 * tenth_us)..rng.range(6 * tenth_us, 7 * tenth_us);
+            self.rollbacks.extend((!rng.one_in(3)).then_some((node, back)));
+        }
+        self.finish_us = Some(7 * tenth_us + 1);
     }
 }

@@ -291,6 +291,23 @@ impl World {
             .for_each(|node| node.set_release(version));
     }
 
+    /// Kills a node, and starts it with a release.
+    pub fn restart_with_release(&mut self, node: usize, version: u16) {
+        self.crash(node);
+        self.cluster.nodes[node].set_release(version);
+        self.start_node(node);
+    }
+
+    /// Asks a node once to finish a held upgrade. Returns what prevents that, if the node leads the controller.
+    pub fn ask_to_finish_upgrade(&mut self, node: usize) -> Option<quorate_store::UpgradeObstacles> {
+        self.cluster.input(node, Input::FinishUpgrade);
+        self.cluster.nodes[node]
+            .process
+            .as_ref()?
+            .first()
+            .upgrade_obstacles()
+    }
+
     /// Delivers a message to a node as if another node had sent it.
     pub fn forge(&mut self, from: usize, to: usize, message: PeerMessage) {
         let from = self.cluster.nodes[from].identity.store;

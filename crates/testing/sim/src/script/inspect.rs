@@ -255,6 +255,23 @@ impl World {
         process.is_some_and(|process| process.stores().all(|store| store.knows(feature)))
     }
 
+    /// The cluster version that all workers of a node have in force; `None` if it is down.
+    #[must_use]
+    pub fn cluster_version(&self, node: usize) -> Option<u16> {
+        self.cluster.nodes[node].cluster_version()
+    }
+
+    /// Whether all workers of a node report a held upgrade, and none expects another version in a moment.
+    #[must_use]
+    pub fn is_upgrade_held(&self, node: usize) -> bool {
+        let process = self.cluster.nodes[node].process.as_ref();
+        process.is_some_and(|process| {
+            process
+                .stores()
+                .all(|store| store.is_upgrade_held() && !store.awaits_version())
+        })
+    }
+
     /// Whether every shard has a leader which has seen that its large keys are converted.
     #[must_use]
     pub fn is_converted(&self) -> bool {

@@ -1,5 +1,5 @@
 //! Scripted tests of races that random runs rarely hit: Lua scripts, blocking commands, pub/sub, WATCH, expiry,
-//! hibernation and long entries (rules X, W, E, V, T, Z and A).
+//! hibernation, long entries and held upgrades (rules X, W, E, V, T, Z, A and G).
 
 /// A *scene* is a scripted test that takes a seed. Even seeds use database 0, odd seeds database 1.
 type Play = fn(u64) -> Result<(), quorate_sim::Violation>;
@@ -34,6 +34,7 @@ mod scene;
 mod scripts;
 mod sleep;
 mod subscribers;
+mod upgrades;
 mod waits;
 mod watches;
 
@@ -52,6 +53,7 @@ pub(crate) fn run(seed: u64) -> Result<(), quorate_sim::Violation> {
         conversion::SCENES,
         ranks::SCENES,
         applies::SCENES,
+        upgrades::SCENES,
     ]
     .concat();
     let count = scenes.len() as u64;

@@ -51,6 +51,10 @@ pub const SUBCOMMANDS: &[(&str, &str)] = &[
         "Show how far this node has applied a shard's log, and a digest of the content.",
     ),
     (
+        "FINISHUPGRADE",
+        "On the controller's leader, raise a cluster version that is held. `quorate ctl finish-upgrade` sends it.",
+    ),
+    (
         "HOTKEYS",
         "List the keys that the clients of all nodes used most in the last minute.",
     ),
@@ -142,7 +146,7 @@ fn quorate(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>
     let subcommand = args.get(1).to_ascii_lowercase();
     if matches!(
         &subcommand[..],
-        b"join" | b"place" | b"recover" | b"replica" | b"split" | b"store" | b"transfer"
+        b"finishupgrade" | b"join" | b"place" | b"recover" | b"replica" | b"split" | b"store" | b"transfer"
     ) {
         session.audit(args);
     }

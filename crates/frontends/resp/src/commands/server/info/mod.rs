@@ -172,6 +172,10 @@ fn server(lines: &mut Lines, session: &ClientSession, ctx: &ClientContext<'_>) {
     lines.add("quorate_version", node.version);
     lines.add("quorate_cluster_version", node.cluster_version);
     lines.add("quorate_cluster_version_max", quorate_proto::CLUSTER_VERSION_MAX);
+    lines.add(
+        "quorate_cluster_version_held",
+        u8::from(node.stats.is_upgrade_held),
+    );
     lines.add("redis_mode", mode);
     let system = match std::env::consts::OS {
         "linux" => "Linux",
