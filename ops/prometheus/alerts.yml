@@ -197,6 +197,18 @@ groups:
             After that, new connections fail. Make another with `quorate cert node` and replace the files; the node reads
             them without a restart.
 
+      - alert: QuorateUpgradeHeld
+        # Not by instance, so that restarting a node does not reset the time.
+        expr: max by (job) (quorate_cluster_upgrade_held_bool) == 1
+        for: 3d
+        labels:
+          severity: warning
+        annotations:
+          summary: "An upgrade of {{ $labels.job }} has been held for three days."
+          description: >-
+            The new release's features are not in use. Run `quorate ctl finish-upgrade`, or take the nodes back to the
+            previous release.
+
       - alert: QuorateLoginsFailing
         expr: rate(quorate_client_logins_failed_total[5m]) > 0.1
         for: 10m
