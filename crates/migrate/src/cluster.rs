@@ -1,6 +1,7 @@
 //! The connection to the Quorate cluster. All requests go through one node in proxy mode. After a transient error they
 //! are retried through the next node.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use quorate_client::Endpoint;
@@ -11,7 +12,7 @@ use quorate_model_redis::{DATABASES, VALUE_BYTES_MAX};
 
 use crate::failure::{Cause, Failure};
 use crate::item::parse;
-use crate::link::{Link, LinkError, field};
+use crate::link::{Link, LinkError, field, text_of};
 
 /// How a cluster is reached.
 pub struct Nodes {
@@ -196,4 +197,19 @@ pub(crate) fn has_field_deadlines(link: &mut Link) -> Result<bool, LinkError> {
         Reply::Error(why) => !why.starts_with("ERR unknown command") && !why.contains("needs version"),
         _ => true,
     })
+}
+
+/// The names of the ordered key spaces that the node knows. None if it is too old to have any, or the user may not ask.
+pub(crate) fn ordered_key_spaces(link: &mut Link) -> Result<BTreeSet<String>, LinkError> {
+    let Reply::Array(shards) = link.ask(&[b"QUORATE", b"SHARDS", b"ALL"])? else {
+        return Ok(BTreeSet::new());
+    };
+    let key_space = |shard: &Reply| {
+        let Reply::Array(fields) = shard else { return None };
+        let value = |name| fields.chunks_exact(2).find(|pair| text_of(&pair[0]) == name);
+        // The coordinator and the dedicated shards of databases name a key space too, but no range of keys.
+        value("start-key")?;
+        Some(text_of(&value("key-space")?[1]))
+    };
+    Ok(shards.iter().filter_map(key_space).collect())
 }

@@ -69,6 +69,8 @@ pub(crate) enum Purpose {
 /// What a write changes.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) enum Reach {
+    /// A key that no other write of the batch changes, so that its order among them does not matter.
+    OwnKey,
     Key,
     Keys,
     /// Keys of several databases.

@@ -26,7 +26,7 @@ use crate::item::{Item, Key, Part, has_passed};
 use crate::observer::{Observer, Progress};
 use crate::pace::Pace;
 use crate::placeholders::Placeholders;
-use crate::plan::{Choices, Planner, Purpose, UNFINISHED, Write};
+use crate::plan::{Choices, Planner, Purpose, Reach, UNFINISHED, Write};
 use crate::read::Records;
 use crate::tally::{Outcome, Tally, Type};
 
@@ -137,6 +137,7 @@ impl Restore<'_> {
             sessions: Sessions::default(),
             sent: 0,
             batch: Vec::new(),
+            renames: Vec::new(),
             bytes: 0,
             bytes_max: bytes_max.min(shape.bytes_max).min(BYTES_MAX),
             pace: Pace::new(self.rate),
@@ -175,7 +176,10 @@ impl Restore<'_> {
             Ok(())
         })?;
         writer.tally.expired += expired;
-        writer.send()
+        while !writer.batch.is_empty() {
+            writer.send()?;
+        }
+        Ok(())
     }
 
     /// Passes the items of the selected keys to `take`. Returns the number of selected keys that were skipped as
@@ -223,7 +227,10 @@ struct Writer<'a> {
     /// How many writes the last batch had.
     sent: usize,
     batch: Vec<Write>,
-    /// The size of `batch`.
+    /// The writes that finish the collections whose last parts are in `batch`. They begin the next batch, because the
+    /// replies to all parts must be checked first.
+    renames: Vec<Write>,
+    /// The size of `batch` and `renames`.
     bytes: usize,
     bytes_max: usize,
     pace: Pace,
@@ -262,7 +269,13 @@ impl Writer<'_> {
             Item::Part(part) if !(part.is_first && part.is_last) => self.part(&part),
             Item::Stream(part) if !(part.is_first && part.is_last) => self.part(&part),
             whole => {
-                let plan = self.planner.plan(whole);
+                let mut plan = self.planner.plan(whole);
+                // A backup has each key once.
+                for write in &mut plan.writes {
+                    if matches!(write.purpose, Purpose::Key(_)) {
+                        write.reach = Reach::OwnKey;
+                    }
+                }
                 plan.outcome
                     .into_iter()
                     .for_each(|outcome| self.tally.count(outcome));
@@ -295,16 +308,14 @@ impl Writer<'_> {
         writes.push(renew);
         self.push(writes)?;
         if part.is_last {
-            // Check the replies to all parts before renaming the collection.
-            self.send()?;
-            self.push(
-                [
-                    vec![check],
-                    Vec::from_iter(release),
-                    self.planner.finish(database, part),
-                ]
-                .concat(),
-            )?;
+            let finish = self.planner.finish(database, part);
+            for write in [check].into_iter().chain(release).chain(finish) {
+                self.bytes += write.bytes();
+                self.renames.push(write);
+            }
+            // The next collection is built before this one is renamed, so it needs another temporary name.
+            let run = self.planner.run;
+            self.planner.run = (run >> 32 << 32) | u64::from((run as u32).wrapping_add(1));
         }
         Ok(())
     }
@@ -312,7 +323,8 @@ impl Writer<'_> {
     /// Adds writes to the same batch, so that those of one slot run as one transaction.
     fn push(&mut self, mut writes: Vec<Write>) -> Result<(), Failure> {
         let bytes: usize = writes.iter().map(Write::bytes).sum();
-        if self.batch.len() >= ITEMS_MAX || self.bytes + bytes > self.bytes_max {
+        while !self.batch.is_empty() && (self.batch.len() >= ITEMS_MAX || self.bytes + bytes > self.bytes_max)
+        {
             self.send()?;
         }
         // Words are slices of pages. With few chosen keys in each, a batch would keep thousands of pages in memory.
@@ -325,8 +337,8 @@ impl Writer<'_> {
     }
 
     fn send(&mut self) -> Result<(), Failure> {
-        let batch = std::mem::take(&mut self.batch);
-        self.bytes = 0;
+        let batch = std::mem::replace(&mut self.batch, std::mem::take(&mut self.renames));
+        self.bytes = self.batch.iter().map(Write::bytes).sum();
         self.pace
             .wait(batch.iter().flat_map(|write| &write.words).map(Bytes::len).sum());
         self.sessions

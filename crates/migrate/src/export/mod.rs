@@ -16,7 +16,7 @@ use std::path::Path;
 use quorate_client::Endpoint;
 use quorate_model_redis::DATABASES;
 
-use crate::cluster::{Cluster, Nodes};
+use crate::cluster::{Cluster, Nodes, ordered_key_spaces};
 use crate::failure::Failure;
 use crate::item::{Item, Part};
 use crate::libraries::Libraries;
@@ -72,6 +72,11 @@ impl Export<'_> {
                 Err(why) => self
                     .observer
                     .note(&format!("warning: no library of functions is exported: {why}")),
+            }
+            for space in cluster.retry(ordered_key_spaces)? {
+                self.observer.note(&format!(
+                    "warning: the key space {space} is not exported, as Redis has no ordered keys; `quorate backup` includes it"
+                ));
             }
         }
         let wanted = |database: &u64| self.choices.database.is_none_or(|only| only == *database);

@@ -4,6 +4,10 @@
 //! So requests in flight never depend on each other: all writes of a batch that may share a key (same slot, or same
 //! unsharded database) form one transaction, and a batch is answered before the next is sent. Each request is wrapped
 //! in `ONCE`, so the shard deduplicates retries.
+//!
+//! A node keeps a connection's transactions in order across slots, which costs a commit for each, or a trip through the
+//! coordinator. Plain writes do not wait for each other, and share their commits. So writes that are known to share no
+//! key are sent without a transaction.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -18,6 +22,8 @@ use crate::plan::{Reach, Write};
 
 /// A shard rewrites the answers that it holds for a session with each write, so a batch is spread over many.
 const SESSIONS: usize = 64;
+/// So many writes to one slot are cheaper as one transaction, even if their order does not matter.
+const TRANSACTION_WRITES_MIN: usize = 256;
 /// Half of the shortest `session_ttl_s`. Newer sessions also leave more time for resuming.
 const SESSION_AGE_MAX: Duration = Duration::from_secs(300);
 
@@ -77,7 +83,9 @@ impl Request<'_> {
     /// shard would otherwise store a reply for each key.
     fn single(&self) -> Option<&Write> {
         match self.writes[..] {
-            [(_, write)] if matches!(write.reach, Reach::Key | Reach::Libraries) => Some(write),
+            [(_, write)] if matches!(write.reach, Reach::OwnKey | Reach::Key | Reach::Libraries) => {
+                Some(write)
+            }
             _ => None,
         }
     }
@@ -151,24 +159,10 @@ pub(crate) fn send(
     {
         return Ok(vec![flush(cluster, write, is_repeat)?]);
     }
-    let mut by_slot: BTreeMap<(u64, u16), Vec<_>> = BTreeMap::new();
-    for (at, write) in writes.iter().enumerate() {
-        by_slot
-            .entry((write.database, write.slot))
-            .or_default()
-            .push((at, write));
-    }
-    let mut databases: BTreeMap<u64, Vec<Request<'_>>> = BTreeMap::new();
-    for (number, ((database, _), writes)) in by_slot.into_iter().enumerate() {
-        databases
-            .entry(database)
-            .or_default()
-            .push(Request { number, writes });
-    }
     // Nodes give a large command more time, too.
     let timeout = cluster.timeout * (1 + (writes.iter().map(Write::bytes).sum::<usize>() >> 24) as u32);
     let mut replies = vec![Reply::Nil; writes.len()];
-    for (database, requests) in &databases {
+    for (database, requests) in &requests(writes) {
         let mut open: Vec<&Request<'_>> = requests.iter().collect();
         cluster.retry(|link| {
             link.set_timeout(timeout)?;
@@ -194,6 +188,29 @@ pub(crate) fn send(
         })?;
     }
     Ok(replies)
+}
+
+/// Divides a batch into requests, by database. An import that resumes relies on getting the same numbers again.
+fn requests(writes: &[Write]) -> BTreeMap<u64, Vec<Request<'_>>> {
+    let mut by_slot: BTreeMap<(u64, u16), Vec<_>> = BTreeMap::new();
+    for (at, write) in writes.iter().enumerate() {
+        by_slot
+            .entry((write.database, write.slot))
+            .or_default()
+            .push((at, write));
+    }
+    let (apart, together): (Vec<_>, Vec<_>) = by_slot.into_values().partition(|writes| {
+        writes.len() < TRANSACTION_WRITES_MIN && writes.iter().all(|(_, write)| write.reach == Reach::OwnKey)
+    });
+    let mut apart = Vec::from_iter(apart.into_iter().flatten().map(|write| vec![write]));
+    // A RESTORE waits for the SETs before it, but not the other way round.
+    apart.sort_by_key(|writes| writes[0].1.words[0] == "SET");
+    let mut databases: BTreeMap<u64, Vec<Request<'_>>> = BTreeMap::new();
+    for (number, writes) in apart.into_iter().chain(together).enumerate() {
+        let requests = databases.entry(writes[0].1.database).or_default();
+        requests.push(Request { number, writes });
+    }
+    databases
 }
 
 /// Sends FLUSHALL or FLUSHDB, which cannot use a session. Running it twice is harmless, since no later write was sent

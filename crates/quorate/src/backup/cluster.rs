@@ -16,7 +16,7 @@ pub(super) const DEADLINE: u32 = 10;
 
 #[derive(Clone)]
 pub(super) struct Cluster {
-    client: Client,
+    pub(super) client: Client,
     pub(super) timeout: Duration,
 }
 

@@ -87,7 +87,7 @@ enum BackupCommand {
 /// `restore FILE`
 #[derive(Args, Debug)]
 #[command(
-    after_help = "With --database, --match or --existing the cluster may have data, and goes on serving. Each key comes back whole, \
+    after_help = "With --key-space, --database, --match or --existing the cluster may have data, and goes on serving. Each key comes back whole, \
                   and a run that was interrupted can be repeated.\n\nOtherwise the cluster must be empty, and may have any number \
                   of nodes and shards. It forgets all sessions that were opened before the restore ends. At the end the keys are \
                   read back and compared.\n\nExit codes: 0 restored; 1 no key was written; 3 the cluster may hold a part of the \
@@ -96,7 +96,7 @@ enum BackupCommand {
 pub struct RestoreArgs {
     /// The backup, or - for standard input. A file is verified before anything is written
     file: PathBuf,
-    /// First delete all keys of the ordered key spaces, such as those of a restore that was cut off
+    /// First delete all keys of the ordered key spaces, or of the one that --key-space names
     #[arg(long, conflicts_with_all = ["database", "into", "patterns", "existing", "dry_run", "users", "functions"])]
     replace_ordered: bool,
     #[command(flatten)]
@@ -197,7 +197,7 @@ pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
         return Ok(());
     }
     if args.selection.is_given() {
-        return partial::restore(file, &path, args.selection, &args.common);
+        return partial::restore(file, &path, args.selection, args.replace_ordered, &args.common);
     }
     let is_file = file.metadata().is_ok_and(|about| about.is_file());
     if args.replace_ordered && !is_file {

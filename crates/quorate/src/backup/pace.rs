@@ -29,6 +29,12 @@ impl Pace {
         Self { rate, due, bar }
     }
 
+    /// Only the rate limit, for work that shows its progress otherwise.
+    pub(super) fn without_bar(rate: Option<u64>) -> Self {
+        let (due, bar) = (Instant::now(), ProgressBar::hidden());
+        Self { rate, due, bar }
+    }
+
     pub(super) fn count(&mut self, bytes: usize) {
         if let Some(rate) = self.rate {
             self.due += self.due.elapsed().saturating_sub(CREDIT);

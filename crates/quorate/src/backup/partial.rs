@@ -8,12 +8,15 @@ use std::os::unix::ffi::OsStringExt as _;
 use std::path::Path;
 use std::time::Instant;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use quorate_migrate::{Choices, Page, Restore, Tally};
+use quorate_proto::ordered::OrderedPiece;
+use quorate_request::KeySpace;
 
-use super::cluster::DEADLINE;
+use super::cluster::{Cluster, DEADLINE};
 use super::format::{Piece, Reader};
-use super::{Common, about, verify};
+use super::ordered::{self, OldKeys};
+use super::{Common, about, block_on, verify};
 use crate::cli::Failure;
 use crate::migrate::{Existing, Screen, nodes, report, verdict};
 
@@ -21,6 +24,9 @@ pub(super) const HEADING: &str = "Into a cluster that has data";
 
 #[derive(Args, Debug)]
 pub(super) struct Selection {
+    /// Only this key space [default with the flags below: redis]
+    #[arg(long, help_heading = HEADING, value_name = "NAME", conflicts_with_all = ["users", "functions"])]
+    key_space: Option<Space>,
     /// Only this database, as Redis clients number it
     #[arg(long, help_heading = HEADING, value_name = "N", value_parser = clap::value_parser!(u64).range(..16))]
     database: Option<u64>,
@@ -38,21 +44,106 @@ pub(super) struct Selection {
     dry_run: bool,
 }
 
+/// `--key-space`
+#[derive(ValueEnum, Clone, Copy, Debug)]
+enum Space {
+    /// The keys of the 16 databases
+    Redis,
+    /// The ordered keys without transactions, in all column families
+    Raw,
+    /// The ordered keys with transactions
+    Txn,
+}
+
 impl Selection {
     pub(super) fn is_given(&self) -> bool {
-        self.database.is_some() || !self.patterns.is_empty() || self.existing.is_some() || self.dry_run
+        let chooses_keys = self.key_space.is_some() || self.database.is_some() || !self.patterns.is_empty();
+        chooses_keys || self.existing.is_some() || self.dry_run
+    }
+
+    fn patterns(&self) -> Vec<Vec<u8>> {
+        self.patterns.iter().cloned().map(OsString::into_vec).collect()
     }
 }
 
 /// Restores the chosen keys, and prints the counts.
-pub(super) fn restore(file: File, path: &Path, selection: Selection, common: &Common) -> Result<(), Failure> {
-    let (begun, screen) = (Instant::now(), Screen::new());
+pub(super) fn restore(
+    file: File,
+    path: &Path,
+    selection: Selection,
+    replace_ordered: bool,
+    common: &Common,
+) -> Result<(), Failure> {
+    let begun = Instant::now();
+    let space = match selection.key_space {
+        None | Some(Space::Redis) => None,
+        Some(Space::Raw) => Some(KeySpace::Raw),
+        Some(Space::Txn) => Some(KeySpace::Txn),
+    };
+    if space.is_some() && selection.database.is_some() {
+        return Err(Failure::usage(
+            "raw and txn have no databases; --database is for Redis's keys",
+        ));
+    }
+    if space.is_none() && replace_ordered {
+        return Err(Failure::usage(
+            "--replace-ordered is for raw and txn; --existing replace overwrites Redis's keys",
+        ));
+    }
+    let old_keys = match selection.existing {
+        _ if replace_ordered => OldKeys::Delete,
+        Some(Existing::Replace) => OldKeys::Replace,
+        Some(Existing::Keep) | None => OldKeys::Keep,
+    };
+    let screen = Screen::new();
+    let ended = match space {
+        None => redis_keys(file, path, &selection, common, &screen),
+        Some(space) => {
+            let restore = ordered::Restore {
+                space,
+                patterns: selection.patterns(),
+                old_keys,
+                rate: common.rate,
+                observer: &screen,
+            };
+            ordered_keys(file, path, &restore, &selection, common)
+        }
+    };
+    screen.clear();
+    let (tally, verb) = (ended?, if selection.dry_run { "read" } else { "restored" });
+    println!("{}", report(&tally, verb, begun.elapsed(), common.json));
+    verdict(&tally)
+}
+
+fn ordered_keys(
+    file: File,
+    path: &Path,
+    restore: &ordered::Restore<'_>,
+    selection: &Selection,
+    common: &Common,
+) -> Result<Tally, Failure> {
+    let file = rereadable(file, path)?;
+    let survey = restore.survey(pieces(&file, path)?)?;
+    if selection.dry_run {
+        return Ok(survey.counts());
+    }
+    block_on(async {
+        let cluster = Cluster::connect(&common.target).await?;
+        restore.write(&cluster, survey, pieces(&file, path)?).await
+    })
+}
+
+fn redis_keys(
+    file: File,
+    path: &Path,
+    selection: &Selection,
+    common: &Common,
+    screen: &Screen,
+) -> Result<Tally, Failure> {
     let nodes = nodes(&common.target, common.target.timeout().saturating_mul(DEADLINE))?;
     let file = rereadable(file, path)?;
-    if reader(&file, path)?.ordered.is_some() {
-        eprintln!(
-            "quorate: the backup's ordered keys are left out; only a restore of everything writes them"
-        );
+    if selection.key_space.is_none() && reader(&file, path)?.ordered.is_some() {
+        eprintln!("quorate: the backup's ordered keys are left out; --key-space raw or txn restores them");
     }
     let restore = Restore {
         choices: Choices {
@@ -60,24 +151,17 @@ pub(super) fn restore(file: File, path: &Path, selection: Selection, common: &Co
             database: selection.database,
             into: selection.into,
         },
-        patterns: selection.patterns.into_iter().map(OsString::into_vec).collect(),
+        patterns: selection.patterns(),
         rate: common
             .rate
             .and_then(|rate| NonZeroU32::new(rate.try_into().unwrap_or(u32::MAX))),
-        observer: &screen,
+        observer: screen,
     };
-    let run = || -> Result<(Tally, &str), Failure> {
-        let survey = restore.survey(&nodes, pages(&file, path)?)?;
-        if selection.dry_run {
-            return Ok((survey.tally, "read"));
-        }
-        Ok((restore.write(survey, pages(&file, path)?)?, "restored"))
-    };
-    let ended = run();
-    screen.clear();
-    let (tally, verb) = ended?;
-    println!("{}", report(&tally, verb, begun.elapsed(), common.json));
-    verdict(&tally)
+    let survey = restore.survey(&nodes, pages(&file, path)?)?;
+    if selection.dry_run {
+        return Ok(survey.tally);
+    }
+    Ok(restore.write(survey, pages(&file, path)?)?)
 }
 
 /// Returns a file that can be read twice, copying a pipe to a temporary file. The whole backup must be verified first,
@@ -127,5 +211,20 @@ fn pages(file: &File, path: &Path) -> Result<impl Iterator<Item = Page>, Failure
         Ok(Piece::Shard | Piece::Ordered(..)) => Some(Ok(Vec::new())),
         Ok(Piece::End) => None,
         Err(refusal) => Some(Err(about(path, refusal).message)),
+    }))
+}
+
+/// The pieces of the ordered keys. The rest of the backup is verified before this ends.
+fn pieces(file: &File, path: &Path) -> Result<impl Iterator<Item = Result<OrderedPiece, Failure>>, Failure> {
+    let mut reader = reader(file, path)?;
+    Ok(std::iter::from_fn(move || {
+        loop {
+            match reader.next() {
+                Ok(Piece::Ordered(piece, _)) => return Some(Ok(piece)),
+                Ok(Piece::Shard | Piece::Page(..)) => {}
+                Ok(Piece::End) => return None,
+                Err(refusal) => return Some(Err(about(path, refusal))),
+            }
+        }
     }))
 }

@@ -54,7 +54,7 @@ pub(super) async fn check_empty(cluster: &Cluster) -> Result<(), Failure> {
             walk.stop().await;
             return Err(Failure::new(format!(
                 "the cluster is not empty: database {database} has keys; nothing was written. If they are what is left of a \
-                 restore that was cut off, {START_OVER}. To restore beside them, give --database, --match or --existing"
+                 restore that was cut off, {START_OVER}. To restore beside them, give --key-space, --database, --match or --existing"
             )));
         }
     }
@@ -66,7 +66,7 @@ pub(super) async fn check_no_ordered_keys(cluster: &Cluster) -> Result<(), Failu
         None => Ok(()),
         Some(space) => Err(Failure::new(format!(
             "the cluster is not empty: the key space {space} has keys; nothing was written. --replace-ordered deletes them, \
-             and --existing restores only Redis's keys beside them"
+             and --key-space restores one key space beside the others"
         ))),
     }
 }

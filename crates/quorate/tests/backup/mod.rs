@@ -1,6 +1,7 @@
 //! Backup and restore on real processes.
 
 mod apart;
+mod key_space;
 mod ordered;
 mod partial;
 mod users;

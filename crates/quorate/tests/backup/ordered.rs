@@ -18,12 +18,12 @@ fn number(client: &mut Client, line: &str) -> i64 {
     }
 }
 
-fn now(client: &mut Client) -> i64 {
+pub(super) fn now(client: &mut Client) -> i64 {
     number(client, "TXN TIMESTAMP")
 }
 
 /// Prewrites keys with locks that have expired, and commits the first few.
-fn write(client: &mut Client, keys: &[&str], value: &str, committed: usize) {
+pub(super) fn write(client: &mut Client, keys: &[&str], value: &str, committed: usize) {
     let start = now(client);
     for key in keys {
         assert_eq!(
@@ -40,7 +40,7 @@ fn write(client: &mut Client, keys: &[&str], value: &str, committed: usize) {
     }
 }
 
-fn split(client: &mut Client, place: &str) {
+pub(super) fn split(client: &mut Client, place: &str) {
     until("the split", || {
         ask(client, &format!("QUORATE SPLIT {place}")) == ok()
     });

@@ -6,7 +6,7 @@ use quorate::client::{Client, Reply};
 use serde_json::json;
 
 use super::{assert_refused, done, everything, fed, items, patient, report, say, start, tool};
-use crate::support::{bulk, until};
+use crate::support::{bulk, metric, until};
 
 fn many(count: usize, each: fn(usize) -> String) -> String {
     (0..count).map(each).collect()
@@ -158,4 +158,36 @@ fn neither_a_kill_nor_a_flush_leaves_half_a_key() {
     assert!(matches!(time_left, Reply::Int(1..)), "{time_left:?}");
     assert_eq!(done(&cluster, words, &file)["keys"], 1);
     assert!(everything(&cluster) == before, "the contents differ");
+}
+
+#[test]
+fn many_keys_share_the_syncs_of_the_log() {
+    let cluster = start(1, 2, &[]);
+    let mut client = patient(&cluster);
+    // Every slot that is used gets a string and a hash, which are restored by different commands.
+    let fill = "for n = 1, 1500 do redis.call('SET', 's{' .. n .. '}', n) redis.call('HSET', 'h{' .. n .. '}', 'f', n) end";
+    super::insist(&mut client, &[b"EVAL", fill.as_bytes(), b"0"]);
+    // These take two parts each. In an unsharded database, a batch of parts is one transaction.
+    say(&mut client, "SELECT 1");
+    let half = "e".repeat(20_000);
+    for n in 0..100 {
+        say(&mut client, &format!("RPUSH {{same}}{n} {half} {n}{half}"));
+    }
+    let file = cluster.dir.path().join("backup");
+    let taken = done(&cluster, "backup", &file);
+    say(&mut client, "FLUSHALL");
+    // Without the coordinator a node cannot combine transactions on different slots, so each would take a sync.
+    say(&mut client, "QUORATE ATOMIC OFF");
+
+    for (database, keys, syncs_max) in [(0, 3000, 100.0), (1, 100, 50.0)] {
+        let syncs = || metric(&cluster.nodes[0], "log_syncs_total");
+        let before = syncs();
+        assert_eq!(
+            done(&cluster, &format!("restore --database {database}"), &file)["keys"],
+            keys
+        );
+        let syncs = syncs() - before;
+        assert!(syncs <= syncs_max, "{keys} keys took {syncs} syncs");
+    }
+    assert_eq!(done(&cluster, "backup", &file)["digest"], taken["digest"]);
 }

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::interrupted::{after_batches, kill};
 use super::redis::{PASSWORD, Redis};
 use super::run;
-use crate::support::{Cluster, ask, bulk, free_ports, quorate, until};
+use crate::support::{Cluster, ask, bulk, free_ports, ok, quorate, until};
 
 #[test]
 #[ignore = "needs Redis 8"]
@@ -197,9 +197,7 @@ fn all_masters_of_a_redis_cluster_are_read_unless_a_slot_is_half_moved() {
         &meet,
     ]);
     for (master, set) in masters.iter().zip(["SET b 1", "SET a 2"]) {
-        until("the cluster is up", || {
-            ask(&mut master.client(), set) == crate::support::ok()
-        });
+        until("the cluster is up", || ask(&mut master.client(), set) == ok());
     }
     assert_eq!(
         run(&cluster, &format!("import {}", masters[1].url()), 0).0["keys"],
@@ -315,10 +313,28 @@ fn a_redis_is_reached_by_tls() {
     let source = Redis::start(&Vec::from_iter(flags.split(' ')));
     source.run(&["CLUSTER ADDSLOTSRANGE 0 16383"]);
     until("the cluster is up", || {
-        ask(&mut source.client(), "SET a 1") == crate::support::ok()
+        ask(&mut source.client(), "SET a 1") == ok()
     });
     assert_eq!(
         run(&cluster, &format!("{import} {files} --dry-run"), 0).0["keys"],
         1
+    );
+}
+
+#[test]
+fn an_export_names_the_ordered_key_spaces_that_it_leaves_out() {
+    let cluster = Cluster::alone();
+    let mut client = cluster.client(0);
+    // These commands create a dedicated shard and the coordinator, which are no ordered key spaces.
+    for line in ["QUORATE SPLIT DATABASE 3", "MSET a 1 b 2", "DBSIZE"] {
+        until(line, || !matches!(ask(&mut client, line), Reply::Error(_)));
+    }
+    assert_eq!(run(&cluster, "export first.rdb", 0).1, "");
+    until("a raw key", || ask(&mut client, "RAW PUT a 1") == ok());
+    let (counts, said) = run(&cluster, "export second.rdb", 0);
+    assert_eq!(counts["keys"], 2);
+    assert!(
+        said.contains("the key space raw is not exported") && !said.contains("txn"),
+        "{said}"
     );
 }

@@ -19,21 +19,26 @@ use crate::kv::unexpected;
 
 const LOCK_TTL_MS: u64 = 60_000;
 
-type Pair = (Bytes, Bytes);
+pub(super) type Pair = (Bytes, Bytes);
 
 /// Deletes all ordered keys.
 pub(in crate::backup) async fn clear(cluster: &Cluster) -> Result<(), Failure> {
     for space in super::existing(cluster).await? {
-        match space {
-            KeySpace::Raw => {
-                for column in Column::ALL {
-                    on_all_keys(cluster, |range| OrderedWrite::RawDeleteRange { column, range }).await?;
-                }
-            }
-            KeySpace::Txn => on_all_keys(cluster, |range| OrderedWrite::DestroyRange { range }).await?,
-        }
+        clear_space(cluster, space).await?;
     }
     Ok(())
+}
+
+pub(super) async fn clear_space(cluster: &Cluster, space: KeySpace) -> Result<(), Failure> {
+    match space {
+        KeySpace::Raw => {
+            for column in Column::ALL {
+                on_all_keys(cluster, |range| OrderedWrite::RawDeleteRange { column, range }).await?;
+            }
+            Ok(())
+        }
+        KeySpace::Txn => on_all_keys(cluster, |range| OrderedWrite::DestroyRange { range }).await,
+    }
 }
 
 /// Prepares the cluster for a key space, if this piece begins one. Must finish before later pieces are loaded.
@@ -49,12 +54,17 @@ pub(in crate::backup) async fn prepare(cluster: &Cluster, piece: &OrderedPiece) 
             .map(drop),
         _ => Ok(()),
     };
-    prepared.map_err(|failure| match super::is_of_older_node(&failure) {
-        true => Failure::new(
+    prepared.map_err(or_too_old)
+}
+
+/// Rewords the error of a node that predates ordered keys.
+pub(super) fn or_too_old(failure: Failure) -> Failure {
+    if super::is_of_older_node(&failure) {
+        return Failure::new(
             "the backup has ordered keys, and the cluster is of a release without them; upgrade all nodes",
-        ),
-        false => failure,
-    })
+        );
+    }
+    failure
 }
 
 /// Writes the pairs of a piece.

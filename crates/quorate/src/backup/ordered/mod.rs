@@ -5,10 +5,14 @@
 //! | `calls` | sends the steps |
 //! | `tally` | checks that pieces are whole, and counts them |
 //! | `raw`, `txn` | read a key space |
-//! | `load` | writes pieces into a cluster |
+//! | `load` | writes pieces into a cluster that no client uses |
+//! | `partial` | restores one key space, or some of its keys |
+//! | `live` | writes pairs while clients use the key space |
 
 mod calls;
+mod live;
 mod load;
+mod partial;
 mod raw;
 mod tally;
 mod txn;
@@ -27,6 +31,7 @@ use crate::cli::Failure;
 use crate::kv::unexpected;
 use calls::backup_step;
 pub(super) use load::{clear, finish, load, prepare};
+pub(super) use partial::{OldKeys, Restore};
 pub(super) use tally::Tally;
 
 /// An event that the reader passes to its sink.

@@ -101,6 +101,15 @@ impl Tally {
         }
     }
 
+    /// The same with the keys of only one key space.
+    pub(super) fn only(mut self, space: KeySpace) -> Self {
+        match space {
+            KeySpace::Raw => (self.txn, self.snapshot_ts) = (Sum::default(), None),
+            KeySpace::Txn => (self.raw, self.span) = (Sum::default(), None),
+        }
+        self
+    }
+
     pub(super) fn spaces(&self) -> Vec<KeySpace> {
         let raw = self.span.iter().map(|_| KeySpace::Raw);
         raw.chain(self.snapshot_ts.map(|_| KeySpace::Txn)).collect()

@@ -1,0 +1,170 @@
+//! Restores one ordered key space, or the keys in it that match, and leaves all other data alone.
+//!
+//! The backup is read twice. The first pass verifies it and counts the chosen keys, and the second writes them, a piece
+//! at a time.
+
+use quorate_migrate::{Observer, Progress, Tally as Counts};
+use quorate_proto::ordered::OrderedPiece;
+use quorate_request::KeySpace;
+use quorate_store::kv::glob_match;
+
+use super::calls::backup_step;
+use super::load::{self, Pair};
+use super::{Tally, live};
+use crate::backup::cluster::Cluster;
+use crate::backup::pace::Pace;
+use crate::backup::views::inconsistent;
+use crate::cli::{Failure, UNKNOWN};
+use crate::migrate::Existing;
+
+/// What happens to the keys that the key space has before the restore.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(in crate::backup) enum OldKeys {
+    /// All stay as they are.
+    Keep,
+    /// Those that the backup has too get its values.
+    Replace,
+    /// All are deleted first. No client may use the key space until the restore has ended.
+    Delete,
+}
+
+/// What is restored, and how.
+pub(in crate::backup) struct Restore<'a> {
+    pub(in crate::backup) space: KeySpace,
+    /// Only keys that match one of these, as for KEYS. All if there is none.
+    pub(in crate::backup) patterns: Vec<Vec<u8>>,
+    pub(in crate::backup) old_keys: OldKeys,
+    /// The most bytes a second.
+    pub(in crate::backup) rate: Option<u64>,
+    pub(in crate::backup) observer: &'a dyn Observer,
+}
+
+/// The result of the first pass.
+pub(in crate::backup) struct Survey {
+    chosen: u64,
+    /// The count and the digest of the whole key space.
+    tally: Tally,
+}
+
+impl Survey {
+    /// The counts if none of the keys is in the cluster.
+    pub(in crate::backup) fn counts(&self) -> Counts {
+        Counts {
+            keys: self.chosen,
+            ..Counts::default()
+        }
+    }
+}
+
+impl Restore<'_> {
+    /// Reads all pieces of a backup. Fails if no key is chosen.
+    pub(in crate::backup) fn survey(
+        &self,
+        pieces: impl Iterator<Item = Result<OrderedPiece, Failure>>,
+    ) -> Result<Survey, Failure> {
+        let (mut tally, mut chosen) = (Tally::default(), 0);
+        for piece in pieces {
+            let piece = piece?;
+            tally.add(&piece).map_err(inconsistent)?;
+            chosen += self
+                .chosen(piece)
+                .map_or(0, |piece| pairs_of(&piece).len() as u64);
+            self.observer
+                .progress(Progress::default(), "checking the backup".to_owned());
+        }
+        let tally = tally.only(self.space);
+        if chosen == 0 {
+            let (keys, space) = (tally.keys(), self.space);
+            return Err(Failure::new(format!(
+                "the backup has no such key; its key space {space} has {keys} in all"
+            )));
+        }
+        Ok(Survey { chosen, tally })
+    }
+
+    /// Reads the same pieces again, and writes the chosen keys.
+    pub(in crate::backup) async fn write(
+        &self,
+        cluster: &Cluster,
+        survey: Survey,
+        pieces: impl Iterator<Item = Result<OrderedPiece, Failure>>,
+    ) -> Result<Counts, Failure> {
+        // A cluster that is too old, or a user who may not read backups, is refused before anything is written.
+        cluster
+            .ask(&backup_step("KNOWN"))
+            .await
+            .map_err(load::or_too_old)?;
+        let mut counts = Counts::default();
+        match self.copy(cluster, &survey, pieces, &mut counts).await {
+            Ok(()) => Ok(counts),
+            Err(Failure { message, .. }) => {
+                let moved = counts.moved();
+                let message =
+                    format!("{message}; stopped after {moved}, and the same command can be run again");
+                Err(Failure::new(message).with_code(UNKNOWN))
+            }
+        }
+    }
+
+    async fn copy(
+        &self,
+        cluster: &Cluster,
+        survey: &Survey,
+        pieces: impl Iterator<Item = Result<OrderedPiece, Failure>>,
+        counts: &mut Counts,
+    ) -> Result<(), Failure> {
+        if self.old_keys == OldKeys::Delete {
+            load::clear_space(cluster, self.space).await?;
+        }
+        let mut pace = Pace::without_bar(self.rate);
+        for piece in pieces.take_while(|piece| !matches!(piece, Ok(OrderedPiece::End { .. }))) {
+            let Some(piece) = self.chosen(piece?) else {
+                continue;
+            };
+            let pairs = pairs_of(&piece);
+            let count = pairs.len() as u64;
+            if let Some(pause) = pace.pause() {
+                tokio::time::sleep(pause).await;
+            }
+            pace.count(pairs.iter().map(|(key, value)| key.len() + value.len()).sum());
+            let written = match self.old_keys {
+                OldKeys::Keep => live::write(cluster, piece, Existing::Keep).await?,
+                OldKeys::Replace => live::write(cluster, piece, Existing::Replace).await?,
+                OldKeys::Delete => {
+                    load::prepare(cluster, &piece).await?;
+                    load::load(cluster, piece).await?;
+                    count
+                }
+            };
+            counts.keys += written;
+            counts.kept += count - written;
+            let (done, all) = (counts.keys + counts.kept, Some(survey.chosen));
+            self.observer.progress(Progress { done, all }, counts.moved());
+        }
+        if self.old_keys == OldKeys::Delete {
+            load::finish(cluster, &survey.tally).await?;
+        }
+        Ok(())
+    }
+
+    /// A piece without the pairs that are not chosen. `None` if it is not of this key space.
+    fn chosen(&self, mut piece: OrderedPiece) -> Option<OrderedPiece> {
+        let is_chosen = |(key, _): &Pair| {
+            self.patterns.is_empty() || self.patterns.iter().any(|pattern| glob_match(pattern, key))
+        };
+        match (self.space, &mut piece) {
+            (KeySpace::Raw, OrderedPiece::RawPairs { pairs, .. })
+            | (KeySpace::Txn, OrderedPiece::TxnPairs(pairs)) => pairs.retain(is_chosen),
+            (KeySpace::Raw, OrderedPiece::RawShard(_)) | (KeySpace::Txn, OrderedPiece::Snapshot(_)) => {}
+            _ => return None,
+        }
+        Some(piece)
+    }
+}
+
+fn pairs_of(piece: &OrderedPiece) -> &[Pair] {
+    match piece {
+        OrderedPiece::RawPairs { pairs, .. } | OrderedPiece::TxnPairs(pairs) => pairs,
+        OrderedPiece::RawShard(_) | OrderedPiece::Snapshot(_) | OrderedPiece::End { .. } => &[],
+    }
+}
