@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_request::SLOTS;
+use quorate_request::{SLOTS, Unsplittable};
 use quorate_server::json;
 use serde_json::{Map, Value};
 
@@ -70,6 +70,33 @@ pub(super) fn range(shard: &Row) -> Option<String> {
         [space, ..] if !shard.contains_key("start-key") => Some(space.to_owned()),
         [space, start, ""] => Some(format!("{space} \"{start}\"..")),
         [space, start, end] => Some(format!("{space} \"{start}\"..\"{end}\"")),
+    }
+}
+
+/// `the controller` or `the coordinator`, if a shard is one of these two. They hold no keys, so a count of shards that
+/// is shown to people leaves them out.
+pub(super) fn keyless_name(shard: &Row) -> Option<&'static str> {
+    if shard.number("shard") == Some(0) {
+        return Some("the controller");
+    }
+    (shard.text("key-space") == Unsplittable::Coordinator.to_string()).then_some("the coordinator")
+}
+
+/// Subtracts the shards without keys from the counts `shards` and `leads` of these stores.
+pub(super) fn uncount_keyless(stores: &mut [Row], shards: &[Row]) {
+    for shard in shards.iter().filter(|shard| keyless_name(shard).is_some()) {
+        for store in &mut *stores {
+            let Some(id) = store.number("store") else { continue };
+            let is_counted = [
+                ("shards", shard.numbers("stores").contains(&id)),
+                ("leads", shard.number("leader") == Some(id)),
+            ];
+            for (name, is_counted) in is_counted {
+                if let Some(count) = store.number(name).filter(|_| is_counted) {
+                    store.insert(name.into(), count.saturating_sub(1).into());
+                }
+            }
+        }
     }
 }
 

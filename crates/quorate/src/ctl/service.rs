@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::json;
 
-use super::rows::{Fields as _, request};
+use super::rows::{self, Fields as _, request};
 use super::shortage::{Capacity, Yes};
 use super::store_name::StoreName;
 use super::stores;
@@ -103,7 +103,10 @@ fn warning(target: &Target, store: u64, is: &str) -> Option<String> {
 }
 
 fn print_dry_run(target: &Target, store: u64, warning: Option<String>, json: bool) -> Result<(), Failure> {
-    let row = stores::find(target, store)?;
+    let mut row = stores::find(target, store)?;
+    if !json {
+        rows::uncount_keyless(std::slice::from_mut(&mut row), &rows::shard_map(target));
+    }
     let [service, shards, leads, bytes] =
         ["service", "shards", "leads", "bytes"].map(|name| row.get(name).cloned().unwrap_or_default());
     if json {

@@ -276,14 +276,20 @@ fn lacking(shards: &[Row], absent: &BTreeSet<u64>) -> Option<String> {
     Some(told.collect::<Vec<_>>().join(", "))
 }
 
-/// Formats a subject such as `8 shards and the controller have`. As on the status page, the controller does not count
-/// as a shard.
+/// Formats a subject such as `8 shards and the controller have`.
 fn have(shards: &[&Row]) -> String {
-    match shards.iter().filter(|row| row.number("shard") != Some(0)).count() {
-        0 => "the controller has".to_owned(),
-        count if count == shards.len() => counted(count, "shard has", "shards have"),
-        count => format!("{} and the controller have", counted(count, "shard", "shards")),
+    let keyless = Vec::from_iter(shards.iter().filter_map(|row| rows::keyless_name(row)));
+    let count = shards.len() - keyless.len();
+    let mut names = Vec::from_iter((count > 0).then(|| counted(count, "shard", "shards")));
+    names.extend(keyless.into_iter().map(str::to_owned));
+    let (last, verb) = (
+        names.pop().unwrap_or_default(),
+        if shards.len() == 1 { "has" } else { "have" },
+    );
+    if names.is_empty() {
+        return format!("{last} {verb}");
     }
+    format!("{} and {last} {verb}", names.join(", "))
 }
 
 /// The current shortage of the cluster, with the reason if it is known.
@@ -458,6 +464,17 @@ mod tests {
             lacking(&some, &none).unwrap(),
             "1 shard has 1 of 3 replicas, 2 shards have 2 of 3 replicas"
         );
+        let all = [
+            json!({"shard": 0}),
+            json!({"shard": 1}),
+            json!({"shard": 9, "key-space": "coordinator"}),
+        ]
+        .map(row);
+        assert_eq!(
+            have(&all.each_ref()),
+            "1 shard, the controller and the coordinator have"
+        );
+        assert_eq!(have(&[&all[2]]), "the coordinator has");
     }
 
     #[test]

@@ -142,12 +142,13 @@ impl ClusterStatus {
     }
 
     fn data_shards(&self) -> usize {
-        let coordinator = quorate_request::Unsplittable::Coordinator.to_string();
-        self.shards
-            .iter()
-            .filter_map(rows::range)
-            .filter(|range| *range != coordinator)
-            .count()
+        self.count_shards(|_| true)
+    }
+
+    /// How many of the shards with keys match.
+    fn count_shards(&self, which: impl Fn(&Row) -> bool) -> usize {
+        let with_keys = self.shards.iter().filter(|row| rows::keyless_name(row).is_none());
+        with_keys.filter(|row| which(row)).count()
     }
 
     fn leaderless(&self) -> BTreeSet<u64> {
@@ -388,14 +389,13 @@ impl ClusterStatus {
         }
         let mut shards = format!("shards: {}", self.data_shards());
         let is_behind = |row: &Row| !rows::behind(row, &self.absent).is_empty();
-        // The controller is not among the shards that this line counts.
         for (count, what) in [
-            (self.leaderless().range(1..).count(), "without a leader"),
-            (self.moving, "moving"),
             (
-                ids(&self.shards, "shard", is_behind).range(1..).count(),
-                "with a replica that is behind",
+                self.count_shards(|row| !has_leader(row, &self.absent)),
+                "without a leader",
             ),
+            (self.moving, "moving"),
+            (self.count_shards(is_behind), "with a replica that is behind"),
         ] {
             if count > 0 {
                 shards += &format!(", {count} {what}");

@@ -15,7 +15,7 @@ const SILENCE_MS: u64 = 3000;
 pub(super) fn print_all(target: &Target, format: Format) -> Result<(), Failure> {
     let listing = Listing::stores(target)?;
     let is_of_controller = listing.no_controller.is_none();
-    let stores = listing.noted();
+    let mut stores = listing.noted();
     if format == Format::Json {
         print_json(stores);
         return Ok(());
@@ -23,6 +23,12 @@ pub(super) fn print_all(target: &Target, format: Format) -> Result<(), Failure> 
     let config = is_of_controller
         .then(|| rows::config(target, None).ok())
         .flatten();
+    let shards = if is_of_controller {
+        rows::shard_map(target)
+    } else {
+        rows::shards_of_node(target).unwrap_or_default()
+    };
+    rows::uncount_keyless(&mut stores, &shards);
     let stores = rows::with_unregistered(target, stores);
     let waiting = config.as_ref().map(|config| ungrouped(&stores, config));
     print!("{}", text(stores, &config.unwrap_or_default(), format));
@@ -73,11 +79,12 @@ fn waiting_notes(waiting: &BTreeMap<u64, usize>, replicas: usize) -> Vec<String>
 
 /// Prints all that is known of one store, a field a line.
 pub(super) fn print_one(target: &Target, store: u64, format: Format) -> Result<(), Failure> {
-    let store = find(target, store)?;
+    let mut store = find(target, store)?;
     if format == Format::Json {
         print_json(vec![store]);
         return Ok(());
     }
+    rows::uncount_keyless(std::slice::from_mut(&mut store), &rows::shard_map(target));
     let fields = line(&store, &rows::config(target, None)?, Format::Wide);
     for (name, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {
         println!("{name:<13}{value}");

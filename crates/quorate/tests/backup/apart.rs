@@ -114,6 +114,18 @@ fn clients_go_on_in_a_database_that_has_left_for_another_node() {
         let status: Value = serde_json::from_str(&ctl(&cluster, 0, "status --json").1).unwrap_or_default();
         ctl(&cluster, 0, "shards").1.contains("coordinator") && status["shards"] == 3
     });
+    until("the other counts of shards agree with it", || {
+        let stores = ctl(&cluster, 0, "stores").1;
+        let mut lines = stores.lines().map(|line| Vec::from_iter(line.split_whitespace()));
+        let column = lines
+            .next()
+            .and_then(|head| head.iter().position(|name| *name == "shards"));
+        let Reply::Bulk(info) = say(&mut client, "INFO quorate") else {
+            return false;
+        };
+        let held = column.and_then(|at| lines.map(|line| line[at].parse::<u64>().ok()).sum());
+        held == Some(3u64) && String::from_utf8_lossy(&info).contains("\nshards:3\r")
+    });
     until("commands have crossed shards, and nothing is held", || {
         let Reply::Bulk(info) = say(&mut client, "INFO stats") else {
             return false;

@@ -5,17 +5,22 @@
 function survey(overview, told, registry) {
   const here = overview.status.node;
   const nodes = surveyNodes(overview.status, told, registry);
-  const shards = surveyShards(overview, told, nodes);
+  const all = surveyShards(overview, told, nodes);
+  // The controller and the coordinator hold no keys, and are not counted as shards.
+  const controller = all.find((shard) => shard.id === 0);
+  const coordinator = all.find((shard) => shard.keys === "coordinator");
+  const shards = all.filter((shard) => shard !== controller && shard !== coordinator);
   for (const node of nodes.values()) {
-    node.holds = shards.filter((shard) => shard.id !== 0 && shard.stores.includes(node.id));
+    node.holds = shards.filter((shard) => shard.stores.includes(node.id));
     node.leads = node.holds.filter((shard) => shard.leader === node.id);
   }
   return {
     here,
     told,
     nodes: [...nodes.values()].sort((a, b) => a.id - b.id),
-    shards: shards.filter((shard) => shard.id !== 0),
-    controller: shards.find((shard) => shard.id === 0),
+    shards,
+    controller,
+    coordinator,
   };
 }
 
@@ -92,33 +97,45 @@ function zonesNeeded({ stores = [], learners = [], joint = [], replicas }, nodes
   return [...steady, ...changing].filter((zone) => zone && 2 * lost(zone) >= replicas);
 }
 
+/** "8 shards and the controller": those of the shards, the controller and the coordinator that match. */
+function matching({ shards, controller, coordinator }, matches, more = "") {
+  const found = shards.filter(matches).length;
+  const keyless = Object.entries({ controller, coordinator }).filter(([, shard]) => shard && matches(shard));
+  const names = [...(found ? [some(found, `${more}shard`)] : []), ...keyless.map(([name]) => `the ${name}`)];
+  return { total: found + keyless.length, names: new Intl.ListFormat("en-GB").format(names) };
+}
+
+const have = ({ total, names }) => `${names.replace(/^t/, "T")} ${total === 1 ? "has" : "have"}`;
+
 /** A fact and an advice for each zone that shards cannot do without. Nobody expects to survive the only zone. */
-function zoneRisks(nodes, shards, controller) {
+function zoneRisks(cluster) {
+  const { nodes, shards } = cluster;
   const zones = [...new Set(nodes.map(zoneOf))].sort();
   if (zones.length < 2) return [];
   return zones.flatMap((zone) => {
     const stopped = shards.filter((shard) => shard.needs.includes(zone));
-    const who = [stopped.length && some(stopped.length, "shard"), controller?.needs.includes(zone) && "the controller"].filter(Boolean);
+    const who = matching(cluster, (shard) => shard.needs.includes(zone));
     const advice = stopped[0]?.wanted < 3 ? "To survive it takes 3 replicas." : "If nothing is moving, add nodes in other zones.";
-    return who.length ? [[`The loss of zone ${zone} would stop ${who.join(" and ")}`, advice]] : [];
+    return who.total ? [[`The loss of zone ${zone} would stop ${who.names}`, advice]] : [];
   });
 }
 
 const DISAGREE = "Nodes have different settings";
 
 /** What is wrong, worst first: level, fact, what to do, and the explanation's anchor. */
-function findings({ here, nodes, shards, controller }, status, controllerError) {
+function findings(cluster, status, controllerError) {
+  const { here, nodes, shards, controller, coordinator } = cluster;
   const found = [];
   const add = (level, fact, advice, about) => found.push({ level, fact, advice, about });
   const ofNodes = (state, level, one, many, advice, about) => {
     const rows = nodes.filter((node) => node.state === state);
     if (rows.length) add(level, named("Node", rows, one, many), advice, about);
   };
-  const unled = shards.filter((shard) => !shard.isLed);
+  const unled = [...shards, coordinator].filter((shard) => shard && !shard.isLed);
   const unknown = 16384 - sum(shards, (shard) => (shard.keys ? 0 : shard.last - shard.first + 1));
   if (unled.length) {
     const advice = unled.some((shard) => shard.state === "no majority") ? "Bring the missing nodes back." : "An election takes about a second.";
-    add("bad", `${some(unled.length, "shard has", "shards have")} no leader`, advice, "majority");
+    add("bad", `${have(matching({ shards, coordinator }, (shard) => !shard.isLed))} no leader`, advice, "majority");
   }
   if (unknown > 0) add("bad", `This node knows no shard for ${some(unknown, "slot")}`, "It learns of them from the controller.", "source");
   const { held_slots: held, longest_hold_us: heldUs } = here.counters;
@@ -130,16 +147,14 @@ function findings({ here, nodes, shards, controller }, status, controllerError) 
   ofNodes("out of reach", "warn", "is out of reach", "are out of reach", "Look at the process, and at the network from here.", "node");
   const relayed = here.counters.peers_relayed;
   if (relayed) add("warn", `This node reaches ${some(relayed, "node")} only through another`, "Repair the network between their peer ports.", "node");
-  const lacking = shards.filter((shard) => shard.isLed && shard.lacks);
-  if (lacking.length || controller?.lacks) {
-    const more = unled.length ? "more " : "";
-    const [one, many] = controller?.lacks ? ["shard and the controller have", "shards and the controller have"] : ["shard has", "shards have"];
-    const who = lacking.length ? some(lacking.length, more + one, more + many) : "The controller has";
-    const lags = [...lacking, controller].some((shard) => shard?.lags);
+  const lacks = (shard) => shard.lacks && (shard.isLed || shard === controller);
+  const lacking = matching(cluster, lacks, unled.length ? "more " : "");
+  if (lacking.total) {
+    const lags = [...shards, controller, coordinator].some((shard) => shard && lacks(shard) && shard.lags);
     const advice = lags ? "Some are behind or damaged, so restart no other node." : nodes.every((node) => node.isUp) ? "If nothing is moving, add nodes with --join." : "One more failure may stop them.";
-    add("warn", `${who} too few replicas`, advice, "replica");
+    add("warn", `${have(lacking)} too few replicas`, advice, "replica");
   }
-  for (const [fact, advice] of zoneRisks(nodes, shards, controller)) add("warn", fact, advice, "zone");
+  for (const [fact, advice] of zoneRisks(cluster)) add("warn", fact, advice, "zone");
   ofNodes("disk full", "warn", "has a full disk", "have full disks", "Add space, or delete keys.", "disk");
   ofNodes("disk slow", "warn", "has a slow disk", "have slow disks", "Look at what else uses it.", "disk");
   if (controllerError?.status === 403) add("warn", "This user may not ask the controller", controllerError.message, "source");

@@ -318,20 +318,20 @@ fn sentinel(lines: &mut Lines, session: &ClientSession, ctx: &ClientContext<'_>)
 
 fn quorate(lines: &mut Lines, _session: &ClientSession, ctx: &ClientContext<'_>) {
     let node = ctx.node;
-    let led = node
+    let coordinator = quorate_proto::Unsplittable::Coordinator.span();
+    let shards = node
         .routes
         .iter()
-        .filter(|route| route.leader == Some(node.store));
+        .chain(&node.regions)
+        .filter(|route| route.span != coordinator);
+    let led = shards.clone().filter(|route| route.leader == Some(node.store));
     lines.add("cluster_id", node.cluster);
     lines.add("store_id", node.store);
     lines.add("stores", node.stores.len());
     lines.add("stores_up", node.stores.iter().filter(|store| store.up).count());
-    lines.add("shards", node.routes.len());
+    lines.add("shards", shards.clone().count());
     lines.add("shards_led", led.count());
-    let held = node
-        .routes
-        .iter()
-        .filter(|route| route.stores.contains(&node.store));
+    let held = shards.filter(|route| route.stores.contains(&node.store));
     lines.add("replicas", held.count());
 }
 
