@@ -1,4 +1,4 @@
-//! Memory limits for gRPC messages, per connection and per node.
+//! Memory limits for gRPC messages, per connection and per node. They follow the memory that the node may use.
 //!
 //! A message that exceeds a limit is refused, not queued. If it waited, its bytes would fill the connection's flow
 //! control window, and block the very messages whose memory it waits for.
@@ -14,9 +14,16 @@ use tonic::Status;
 use crate::coprocessor::Pool;
 use crate::temp_file::{Disk, DiskUsage};
 
-const NODE_BYTES_MAX: usize = 256 << 20;
+/// A node's messages get an eighth of its memory, within these bounds. The lower one leaves a connection enough for
+/// the largest request or the largest response that cannot go to a temporary file.
+const NODE_BYTES_MIN: u64 = 64 << 20;
+const NODE_BYTES_MAX: u64 = 256 << 20;
 /// Enough for several of the largest requests, beside a response that cannot go to a temporary file.
 const CONNECTION_BYTES_MAX: usize = 96 << 20;
+/// The HTTP/2 flow control window of a call, as in TiKV. A client sends at most this much in a round trip.
+const WIDE_WINDOW_BYTES: usize = 2 << 20;
+/// The node's limit for messages is this many times the window of a call whose connection has no wide one.
+const NARROW_WINDOWS: usize = 1024;
 /// Messages up to this size are not charged. The limit on concurrent calls bounds their memory.
 const FREE_BYTES_MAX: usize = 1024;
 /// The most concurrent calls whose answers may have any size.
@@ -27,13 +34,53 @@ const LONG_ANSWERS_MAX: usize = 2;
 pub struct Memory {
     /// The memory and the threads for evaluating SQL.
     pub coprocessor: Pool,
+    bytes_max: usize,
     used: AtomicUsize,
+    /// A permit for each connection that may have wide windows.
+    wide_windows: Semaphore,
     long_answers: Semaphore,
     disk: OnceLock<Disk>,
     disk_usage: DiskUsage,
 }
 
 impl Memory {
+    /// The limits for a node that may use `usable_bytes` of memory in all.
+    #[must_use]
+    pub fn new(usable_bytes: u64) -> Self {
+        let bytes_max = (usable_bytes / 8).clamp(NODE_BYTES_MIN, NODE_BYTES_MAX) as usize;
+        Self {
+            coprocessor: Pool::new(usable_bytes),
+            bytes_max,
+            used: AtomicUsize::new(0),
+            wide_windows: Semaphore::new(bytes_max / (2 * WIDE_WINDOW_BYTES)),
+            long_answers: Semaphore::new(LONG_ANSWERS_MAX),
+            disk: OnceLock::new(),
+            disk_usage: DiskUsage::default(),
+        }
+    }
+
+    /// The flow control windows for a new connection.
+    ///
+    /// A client may fill its windows before the node reads anything, and those bytes cannot be refused. So only as many
+    /// connections get wide windows as fit into the node's limit for messages, and further ones get narrow windows.
+    pub(crate) fn windows(&self) -> Windows<'_> {
+        let permit = self.wide_windows.try_acquire().ok();
+        let call_bytes = match permit {
+            Some(_) => WIDE_WINDOW_BYTES,
+            None => self.bytes_max / NARROW_WINDOWS,
+        } as u32;
+        Windows {
+            call_bytes,
+            connection_bytes: 2 * call_bytes,
+            _permit: permit,
+        }
+    }
+
+    /// One connection never gets all of the node's memory for messages.
+    fn connection_bytes_max(&self) -> usize {
+        CONNECTION_BYTES_MAX.min(self.bytes_max / 4 * 3)
+    }
+
     /// The memory that large messages currently use.
     #[must_use]
     pub fn used_bytes(&self) -> usize {
@@ -52,16 +99,12 @@ impl Memory {
     }
 }
 
-impl Default for Memory {
-    fn default() -> Self {
-        Self {
-            coprocessor: Pool::default(),
-            used: AtomicUsize::new(0),
-            long_answers: Semaphore::new(LONG_ANSWERS_MAX),
-            disk: OnceLock::new(),
-            disk_usage: DiskUsage::default(),
-        }
-    }
+/// The HTTP/2 flow control windows of a connection, which keeps this until it ends.
+pub(crate) struct Windows<'a> {
+    pub(crate) call_bytes: u32,
+    /// Larger than a call's, so that one call that is not read does not stop the others.
+    pub(crate) connection_bytes: u32,
+    _permit: Option<SemaphorePermit<'a>>,
 }
 
 /// A connection's share of the node's message memory.
@@ -90,7 +133,7 @@ impl Budget {
             budget: Arc::clone(self),
             bytes,
         };
-        if own > CONNECTION_BYTES_MAX || all > NODE_BYTES_MAX {
+        if own > self.node.connection_bytes_max() || all > self.node.bytes_max {
             return Err(Status::resource_exhausted(
                 "too many large messages are under way; try again",
             ));
@@ -111,8 +154,8 @@ impl Budget {
 
     /// Whether the connection and the node each use less than this percentage of their limit.
     pub(crate) fn is_below(&self, percent: usize) -> bool {
-        self.used.load(Relaxed) < CONNECTION_BYTES_MAX / 100 * percent
-            && self.node.used_bytes() < NODE_BYTES_MAX / 100 * percent
+        self.used.load(Relaxed) < self.node.connection_bytes_max() / 100 * percent
+            && self.node.used_bytes() < self.node.bytes_max / 100 * percent
     }
 
     pub(crate) fn disk(&self) -> io::Result<&Disk> {
@@ -156,5 +199,44 @@ impl Drop for Charge {
     fn drop(&mut self) {
         self.budget.used.fetch_sub(self.bytes, Relaxed);
         self.budget.node.used.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How many messages of 1 MiB a new connection gets memory for.
+    fn fill(node: &Arc<Memory>) -> Vec<Charge> {
+        let budget = Budget::new(Arc::clone(node));
+        std::iter::from_fn(|| budget.charge(1 << 20).ok()?).collect()
+    }
+
+    #[test]
+    fn messages_get_less_memory_in_a_small_container() {
+        for (usable_mib, wanted) in [
+            (128, [48, 16, 0, 0]),
+            (512, [48, 16, 0, 0]),
+            (1024, [96, 32, 0, 0]),
+            (65_536, [96, 96, 64, 0]),
+        ] {
+            let node = Arc::new(Memory::new(usable_mib << 20));
+            let connections = [(); 4].map(|()| fill(&node));
+            assert_eq!(connections.each_ref().map(Vec::len), wanted, "{usable_mib} MiB");
+            drop(connections);
+            assert_eq!(node.used_bytes(), 0);
+        }
+    }
+
+    #[test]
+    fn wide_windows_are_given_out_while_the_memory_lasts() {
+        for (usable_mib, wide, narrow_kib) in [(512, 16, 64), (65_536, 64, 256)] {
+            let node = Memory::new(usable_mib << 20);
+            let mut open = Vec::from_iter((0..wide).map(|_| node.windows()));
+            assert!(open.iter().all(|windows| windows.call_bytes == 2 << 20));
+            assert_eq!(node.windows().call_bytes, narrow_kib << 10);
+            open.pop();
+            assert_eq!(node.windows().call_bytes, 2 << 20);
+        }
     }
 }

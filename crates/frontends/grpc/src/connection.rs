@@ -26,8 +26,6 @@ use crate::{batch, fields, health, scheduler, timestamps};
 
 /// The most concurrent calls. Clients queue further ones.
 const STREAMS_MAX: u32 = 256;
-/// The HTTP/2 flow control window of one call. The connection's window is twice as large.
-const WINDOW_BYTES: u32 = 256 << 10;
 const REQUEST_BYTES_MAX: usize = 16 << 20;
 /// The size limit for requests that need no login. It keeps them from using the memory for large messages.
 const UNAUTHENTICATED_BYTES_MAX: usize = 256;
@@ -46,12 +44,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
 
 /// Serves a connection until it ends. Placement driver (PD) calls are answered for the key space `space`.
 pub async fn serve(socket: Box<dyn Socket>, space: KeySpace, node: Box<dyn Node>, memory: Arc<Memory>) {
+    let windows = memory.windows();
     let handshake = h2::server::Builder::new()
         .max_concurrent_streams(STREAMS_MAX)
         // A client may cancel all its calls at once, and then those that it had queued.
         .max_pending_accept_reset_streams(4 * STREAMS_MAX as usize)
-        .initial_window_size(WINDOW_BYTES)
-        .initial_connection_window_size(2 * WINDOW_BYTES)
+        .initial_window_size(windows.call_bytes)
+        .initial_connection_window_size(windows.connection_bytes)
         .max_header_list_size(HEADER_BYTES_MAX)
         .max_send_buffer_size(16 << 10)
         .handshake(socket);
@@ -59,7 +58,7 @@ pub async fn serve(socket: Box<dyn Socket>, space: KeySpace, node: Box<dyn Node>
         return;
     };
     let (close_streams, is_closing) = watch::channel(false);
-    let session = Session::new(node, space, Budget::new(memory), is_closing);
+    let session = Session::new(node, space, Budget::new(Arc::clone(&memory)), is_closing);
     let pings = connection.ping_pong().expect("nobody else takes the pings");
     let calls = async {
         tokio::select! {

@@ -14,7 +14,7 @@ const NAME_CHARS_MAX: usize = 128;
 
 type Durations = BTreeMap<(&'static str, Ending), Histogram>;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Metrics {
     pub(crate) connections_open: AtomicU64,
     pub(crate) connections_refused: AtomicU64,
@@ -23,6 +23,20 @@ pub(crate) struct Metrics {
     pub(crate) memory: Arc<Memory>,
     durations: Mutex<Durations>,
     logged_unknown: Mutex<BTreeSet<String>>,
+}
+
+impl Default for Metrics {
+    fn default() -> Self {
+        Self {
+            connections_open: AtomicU64::default(),
+            connections_refused: AtomicU64::default(),
+            unknown_calls: AtomicU64::default(),
+            unknown_fields: AtomicU64::default(),
+            memory: Arc::new(Memory::new(crate::memory::usable_bytes())),
+            durations: Mutex::default(),
+            logged_unknown: Mutex::default(),
+        }
+    }
 }
 
 impl Metrics {

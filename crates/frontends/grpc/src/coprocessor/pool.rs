@@ -9,7 +9,9 @@ use tokio::sync::Semaphore;
 use super::Failure;
 use crate::errors::Error;
 
-/// The memory for the plans, groups, top rows and statistics of all calls.
+/// The plans, groups, top rows and statistics of all calls get a quarter of the node's memory, within these bounds. The
+/// lower one is enough for the largest call, which would otherwise be refused and repeated for ever.
+const MEMORY_BYTES_MIN: usize = Limit::Memory.max() / 2 * 3;
 const MEMORY_BYTES_MAX: usize = 3 * Limit::Memory.max();
 /// A call that needs no more is not charged, so large queries cannot cause the refusal of ordinary ones.
 const FREE_BYTES: usize = 64 << 10;
@@ -22,24 +24,25 @@ pub struct Pool {
     /// One permit for each thread that may evaluate. The threads are those that tokio keeps for blocking work.
     threads: Arc<Semaphore>,
     memory_bytes: Arc<AtomicUsize>,
+    memory_bytes_max: usize,
     rows: AtomicU64,
     errors: [AtomicU64; CAUSES.len()],
 }
 
-impl Default for Pool {
+impl Pool {
     /// Half of the cores are left to the reactors. With at least two threads, one slow row delays no other call.
-    fn default() -> Self {
+    pub(crate) fn new(usable_bytes: u64) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             threads: Arc::new(Semaphore::new((cores / 2).max(2))),
             memory_bytes: Arc::default(),
+            memory_bytes_max: (usable_bytes / 4).clamp(MEMORY_BYTES_MIN as u64, MEMORY_BYTES_MAX as u64)
+                as usize,
             rows: AtomicU64::new(0),
             errors: Default::default(),
         }
     }
-}
 
-impl Pool {
     /// The memory that the calls under way are charged for.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
@@ -93,6 +96,7 @@ impl Pool {
     pub(super) fn reservation(&self) -> Reservation {
         Reservation {
             pool_bytes: Arc::clone(&self.memory_bytes),
+            pool_bytes_max: self.memory_bytes_max,
             bytes: 0,
         }
     }
@@ -101,6 +105,7 @@ impl Pool {
 /// A call's share of the pool's memory, until this is dropped.
 pub(super) struct Reservation {
     pool_bytes: Arc<AtomicUsize>,
+    pool_bytes_max: usize,
     bytes: usize,
 }
 
@@ -111,7 +116,7 @@ impl Reservation {
             return Ok(());
         }
         let more = bytes.next_multiple_of(FREE_BYTES) - self.bytes;
-        let add = |used: usize| Some(used + more).filter(|&used| used <= MEMORY_BYTES_MAX);
+        let add = |used: usize| Some(used + more).filter(|&used| used <= self.pool_bytes_max);
         self.pool_bytes
             .fetch_update(Relaxed, Relaxed, add)
             .map_err(|_| Failure::Busy)?;
@@ -132,7 +137,7 @@ mod tests {
 
     #[test]
     fn when_memory_is_used_up_only_small_calls_go_on() {
-        let pool = Pool::default();
+        let pool = Pool::new(u64::MAX);
         let [mut large, mut other] = [pool.reservation(), pool.reservation()];
         assert!(large.grow_to(MEMORY_BYTES_MAX).is_ok());
         assert!(other.grow_to(FREE_BYTES).is_ok());
@@ -141,5 +146,13 @@ mod tests {
         assert!(other.grow_to(FREE_BYTES + 1).is_ok());
         drop(other);
         assert_eq!(pool.memory_bytes(), 0);
+    }
+
+    #[test]
+    fn a_small_container_has_memory_for_one_large_call() {
+        let pool = Pool::new(512 << 20);
+        let [mut first, mut second] = [pool.reservation(), pool.reservation()];
+        assert!(first.grow_to(Limit::Memory.max()).is_ok());
+        assert!(matches!(second.grow_to(Limit::Memory.max()), Err(Failure::Busy)));
     }
 }
