@@ -38,6 +38,7 @@
 //! | [`json`] | converts lists in RESP replies to JSON, for tools |
 //! | `certificates`, `exposure` | reloads certificates when they change; warns of insecure settings |
 //! | `memory`, `allocator` | how much memory the node may use; returns free memory to the system |
+//! | `file_system` | warns of a data directory on a file system that loses data or is slow to read |
 //! | `clock` | the monotonic and wall clocks |
 //!
 //! Codes such as P4 name rules in `docs/internals/rules.md`.
@@ -61,6 +62,7 @@ mod data_dir;
 mod descriptors;
 mod engine_worker;
 mod exposure;
+mod file_system;
 mod grpc;
 mod held_store;
 mod http;

@@ -191,6 +191,9 @@ pub fn run_and_notify(
     for note in opened.logs.iter().flat_map(|(_, recovered)| &recovered.notes) {
         tracing::warn!(note = note.as_str(), "raft log recovered");
     }
+    if let Some(warning) = crate::file_system::warning(&dir.engine()) {
+        tracing::warn!("{warning}");
+    }
     HeldStore::next_to(&config.data).remember(&opened.identity);
     let book = AddressBook::open(dir, opened.identity.store, &config)?;
     if !book.peers().is_empty() {

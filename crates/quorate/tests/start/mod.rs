@@ -5,3 +5,4 @@ mod addresses;
 mod limits;
 mod mounts;
 mod signals;
+mod warnings;

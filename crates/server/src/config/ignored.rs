@@ -1,6 +1,8 @@
 //! Finds settings that were given but have no effect. They only cause warnings, since one file may be used for many
 //! nodes and many starts.
 
+use quorate_proto::ZONE;
+
 use super::ServerConfig;
 use crate::memory;
 
@@ -52,7 +54,22 @@ impl ServerConfig {
             .into_iter()
             .filter(|(key, is_ignored, _)| *is_ignored && self.is_given(key))
             .map(|(key, _, why)| format!("{key} is ignored: {why}"))
+            .chain(self.ignored_zone())
             .collect()
+    }
+
+    /// The warning for a label that seems to name the zone, such as `Zone` or `topology.kubernetes.io/zone`, on a store
+    /// that has no `zone`.
+    fn ignored_zone(&self) -> Option<String> {
+        let looks_like_zone = |name: &str| {
+            let name = name.to_ascii_lowercase();
+            name.contains("zone") || name.split(['/', '.', ':', '-', '_']).any(|word| word == "az")
+        };
+        let mut names = self.labels.keys().map(|name| String::from_utf8_lossy(name));
+        let name = names.find(|name| looks_like_zone(name))?;
+        (!self.labels.contains_key(ZONE)).then(|| {
+            format!("the label {name} is ignored: replicas are spread only by a label whose name is exactly `zone`")
+        })
     }
 
     /// The warning for `replicas`, which is known only once the controller has reported the cluster's number.

@@ -6,6 +6,7 @@
 use std::io;
 use std::sync::Arc;
 
+mod cached_reads;
 mod overlay;
 mod page_cache;
 mod prefixed;
@@ -15,8 +16,9 @@ mod sim;
 mod space;
 pub mod whole_file;
 
+pub use cached_reads::CachedReads;
 pub use overlay::{Overlaid, OverlayDisk, OverlayFile};
-pub(crate) use page_cache::{begin_to_read, begin_to_write, read_if_cached};
+pub(crate) use page_cache::{begin_to_read, begin_to_write};
 pub use prefixed::PrefixedDisk;
 pub use real::RealDisk;
 pub(crate) use shrinker::Shrinker;

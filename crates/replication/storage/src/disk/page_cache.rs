@@ -37,29 +37,8 @@ pub(crate) fn begin_to_read(file: &File, offset: u64, len: u64) {
     let _ = rustix::fs::fadvise(file, offset, len.try_into().ok(), rustix::fs::Advice::WillNeed);
 }
 
-/// Reads a part of a file without blocking (`RWF_NOWAIT`). Returns `None` unless all of it is in the page cache and the
-/// file system supports the flag.
-#[cfg(target_os = "linux")]
-pub(crate) fn read_if_cached(file: &File, offset: u64, len: usize) -> Option<Vec<u8>> {
-    use rustix::io::{ReadWriteFlags, preadv2};
-
-    let mut bytes = vec![0; len];
-    let read = preadv2(
-        file,
-        &mut [std::io::IoSliceMut::new(&mut bytes)],
-        offset,
-        ReadWriteFlags::NOWAIT,
-    );
-    (read == Ok(len)).then_some(bytes)
-}
-
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn begin_to_write(_file: &File, _bytes: Range<u64>) {}
 
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn begin_to_read(_file: &File, _offset: u64, _len: u64) {}
-
-#[cfg(not(target_os = "linux"))]
-pub(crate) fn read_if_cached(_file: &File, _offset: u64, _len: usize) -> Option<Vec<u8>> {
-    None
-}

@@ -135,6 +135,8 @@ impl Disk for RealDisk {
     }
 
     fn sync(&self, file: &File) -> io::Result<()> {
+        // On macOS, `fsync` leaves the data in the drive's cache. The standard library's syncs use `F_FULLFSYNC` there,
+        // which flushes it, so they must not be replaced by direct system calls.
         file.sync_data()
     }
 

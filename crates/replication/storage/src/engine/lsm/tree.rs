@@ -187,6 +187,7 @@ pub(super) struct Tree {
     may_compress: AtomicBool,
     cache: Arc<Cache>,
     open_files: Arc<DescriptorTable>,
+    cached_reads: disk::CachedReads,
     /// See [`Tables::note_skipped`].
     skipped: Arc<AtomicU64>,
     path: PathBuf,
@@ -248,6 +249,7 @@ impl Tree {
             may_compress: AtomicBool::new(false),
             cache: Arc::new(Cache::new(options.cache_bytes)),
             open_files,
+            cached_reads: disk::CachedReads::probe(path).map_err(|error| failed("open", path, error))?,
             skipped: Arc::default(),
             path: path.to_path_buf(),
             space: Arc::clone(space),
@@ -294,6 +296,7 @@ impl Tree {
                 table: table.clone(),
                 id: (self.tree().id(), table.id()).into(),
                 open: Arc::clone(&self.open_files),
+                cached_reads: self.cached_reads,
             };
             let reader = Reader::open(file, &self.cache)?;
             if before.is_some() {

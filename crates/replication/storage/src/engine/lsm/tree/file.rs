@@ -9,7 +9,7 @@ use lsm_tree::table::{Block, BlockHandle};
 use lsm_tree::{CompressionType, DescriptorTable, GlobalTableId, Table};
 
 use super::failed;
-use crate::disk::{begin_to_read, read_if_cached};
+use crate::disk::{CachedReads, begin_to_read};
 use crate::engine::EngineError;
 
 /// Verifying and decoding a larger block takes too long for a non-blocking read.
@@ -31,6 +31,7 @@ pub(super) struct TableFile {
     pub(super) id: GlobalTableId,
     /// The tree's cache of open files. The tree closes a file there when it deletes it.
     pub(super) open: Arc<DescriptorTable>,
+    pub(super) cached_reads: CachedReads,
 }
 
 impl TableFile {
@@ -77,7 +78,7 @@ impl TableFile {
             .open
             .access_for_table(&self.id)
             .filter(|_| at.size() <= QUICK_BYTES_MAX)?;
-        let bytes = read_if_cached(&file, *at.offset(), at.size() as usize)?;
+        let bytes = self.cached_reads.read(&file, *at.offset(), at.size() as usize)?;
         let header = Header::decode_from(&mut &bytes[..]).ok()?;
         if header.block_type != of_type || header.uncompressed_length > QUICK_BYTES_MAX {
             return None;
