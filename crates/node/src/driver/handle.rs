@@ -304,13 +304,5 @@ impl Drop for Member {
 }
 
 fn random() -> Result<u64, SpawnError> {
-    let mut bytes = [0; 8];
-    let filled = rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty());
-    match filled {
-        Ok(8) => Ok(u64::from_le_bytes(bytes)),
-        Ok(n) => Err(system("drawing random bytes")(io::Error::other(format!(
-            "only {n} of 8 bytes"
-        )))),
-        Err(error) => Err(system("drawing random bytes")(error.into())),
-    }
+    getrandom::u64().map_err(|error| system("drawing random bytes")(io::Error::other(error.to_string())))
 }
