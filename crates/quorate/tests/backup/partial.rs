@@ -176,10 +176,10 @@ fn many_keys_share_the_syncs_of_the_log() {
     let file = cluster.dir.path().join("backup");
     let taken = done(&cluster, "backup", &file);
     say(&mut client, "FLUSHALL");
-    // Without the coordinator a node cannot combine transactions on different slots, so each would take a sync.
-    say(&mut client, "QUORATE ATOMIC OFF");
+    let coordinated = || metric(&cluster.nodes[0], "store_commands_across_shards_total");
+    let coordinated_before = coordinated();
 
-    for (database, keys, syncs_max) in [(0, 3000, 100.0), (1, 100, 50.0)] {
+    for (database, keys, syncs_max) in [(0, 3000, 100.0), (1, 100, 40.0)] {
         let syncs = || metric(&cluster.nodes[0], "log_syncs_total");
         let before = syncs();
         assert_eq!(
@@ -189,5 +189,7 @@ fn many_keys_share_the_syncs_of_the_log() {
         let syncs = syncs() - before;
         assert!(syncs <= syncs_max, "{keys} keys took {syncs} syncs");
     }
+    // The coordinator could combine the writes too, but it would lock their slots and take two commits for each batch.
+    assert_eq!(coordinated(), coordinated_before);
     assert_eq!(done(&cluster, "backup", &file)["digest"], taken["digest"]);
 }
