@@ -63,7 +63,8 @@ class HeldUpgrade:
         """Node 2 is killed, so that the other release replays its log. The others stop in order, and flush their engines."""
         self.await_progress()
         address = f"127.0.0.1:{self.cluster.port(number)}"
-        until(f"node {number} may stop", lambda: self.ctl("may-stop", endpoints=address).returncode == 0)
+        asked = self.ctl("may-stop", "--wait", "120", endpoints=address)
+        assert asked.returncode == 0, asked
         process = self.cluster.processes[number]
         process.kill() if number == 2 else process.terminate()
         process.wait(60)
@@ -116,7 +117,7 @@ class HeldUpgrade:
             assert node["upgrade_held"] and self.metric(number, "cluster_upgrade_held_bool"), node
             assert {peer["version"] for peer in node["peers"]} == set(status["versions"]), node["peers"]
             assert b"quorate_cluster_version_held:1" in ask(self.cluster.port(number), "INFO", "server")
-            assert ask(self.cluster.port(number), "MSETEX", 1, "newer", 1).startswith(b"-ERR unknown command")
+            assert b"needs version" in ask(self.cluster.port(number), "MSETEX", 1, "newer", 1)
 
     def finish(self) -> None:
         """A fourth node joins without the setting. Alone in its group, it gets no replica, and so sees no entry of the switch."""

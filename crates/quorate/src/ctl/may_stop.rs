@@ -36,7 +36,6 @@ pub(super) struct MayStop {
 }
 
 pub(super) fn run(target: &Target, args: &MayStop, format: Format) -> Result<(), Failure> {
-    let is_yes = |answer: &Row| answer.number("may-stop") == Some(1);
     let mut waiting = Waiting::up_to(args.wait);
     let answer = loop {
         let answer = ask(target, args);
@@ -99,7 +98,7 @@ fn ask(target: &Target, args: &MayStop) -> Result<Row, Failure> {
     let words = if args.dry_run { &words[..2] } else { words };
     let reply = target.node(&address)?.command(words);
     let answer = match reply.map_err(|error| Failure::new(format!("{address} does not answer: {error}")))? {
-        Reply::Error(why) if why.contains("unknown subcommand") => return by_status(target, store),
+        reply if is_unknown(&reply) => return by_status(target, store),
         Reply::Error(why) => return Err(Failure::new(why)),
         reply => json::row(&reply).ok_or_else(|| unexpected(&reply))?,
     };
@@ -107,8 +106,30 @@ fn ask(target: &Target, args: &MayStop) -> Result<Row, Failure> {
         Some(store) if answer.number("store") != Some(store) => Err(Failure::new(format!(
             "another store than {store} answers at {address}"
         ))),
+        _ if !is_yes(&answer) && misses_older_store(target, &answer) => {
+            by_status(target, answer.number("store"))
+        }
         _ => Ok(answer),
     }
+}
+
+fn is_yes(answer: &Row) -> bool {
+    answer.number("may-stop") == Some(1)
+}
+
+fn is_unknown(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(why) if why.contains("unknown subcommand"))
+}
+
+/// Whether a store has not reported because its release lacks the command. The node would then never say yes, and a
+/// rollback could not go on.
+fn misses_older_store(target: &Target, answer: &Row) -> bool {
+    let ask = |store: u64| {
+        let mut node = target.node(&address_of(target, store).ok()?).ok()?;
+        node.command(&[b"QUORATE", b"MAYSTOP"]).ok()
+    };
+    let mut replies = answer.numbers("missing").into_iter().filter_map(ask);
+    replies.any(|reply| is_unknown(&reply))
 }
 
 fn address_of(target: &Target, store: u64) -> Result<String, Failure> {
@@ -133,7 +154,7 @@ fn only_endpoint(target: &Target) -> Result<String, Failure> {
     }
 }
 
-/// The answer for a node of a release that lacks the command, during its upgrade: yes if `ctl status` finds no problem,
+/// The answer while the node or another one runs a release that lacks the command: yes if `ctl status` finds no problem,
 /// and each shard can do without one voter. Nothing is reserved.
 fn by_status(target: &Target, store: Option<u64>) -> Result<Row, Failure> {
     let is_at_risk = |shard: &&Row| {
