@@ -7,6 +7,7 @@
 //!
 //! | module | purpose |
 //! | --- | --- |
+//! | [`follow`] | the archiver, which reads the cluster |
 //! | `destination` | parses where an archive is |
 //! | `objects` | stores named objects in a directory or a bucket, with retries |
 //! | `format` | the names and bytes of the objects |
@@ -17,6 +18,7 @@
 mod catalog;
 mod destination;
 mod error;
+pub mod follow;
 mod format;
 mod objects;
 mod prune;

@@ -175,6 +175,11 @@ impl Writer {
         Some(self.state.clone()).filter(|state| !state.is_empty())
     }
 
+    /// The cluster whose archive this is.
+    pub fn cluster(&self) -> ClusterId {
+        self.cluster
+    }
+
     /// The number that the next piece gets.
     pub fn next(&self) -> u64 {
         self.next

@@ -10,6 +10,7 @@ use crate::client::Reply;
 use crate::kv::{Effect, Target, text_of, unexpected};
 
 mod atomic;
+mod copies;
 mod database;
 pub(crate) mod losses;
 mod may_stop;

@@ -337,6 +337,16 @@ impl Exposition {
             "Shards with fewer replicas than configured on nodes that are connected here; in shards led here, only current ones count.",
             status.shards_under_replicated,
         );
+        self.if_known(
+            "quorate_archive_age_seconds",
+            "Since the newest time that the archive can restore, or since it was begun. Absent without an archive.",
+            status.archive_age_s,
+        );
+        self.if_known(
+            "quorate_backup_age_seconds",
+            "Since the last backup was finished. Absent before the first.",
+            status.backup_age_s,
+        );
         self.value(
             "quorate_cluster_shards_without_leader",
             "Shards for which no leader is known on nodes that are connected here.",

@@ -170,6 +170,8 @@ impl Publisher {
             self.serving
                 .check(view, config, from.times.mono_us, awaits_version);
         self.failovers = failovers;
+        let copies = from.store.copies();
+        let age_s = |time_ms: u64| from.times.wall_ms.saturating_sub(time_ms) / 1000;
         self.shared.publish(NodeStatus {
             addresses: Addresses {
                 client: config.advertise_listen.to_string(),
@@ -182,6 +184,8 @@ impl Publisher {
             cluster_version: from.store.version(),
             upgrade_held: from.store.is_upgrade_held(),
             awaits_version,
+            archive_age_s: copies.archive.map(|archive| age_s(archive.time_ms)),
+            backup_age_s: copies.backup_ms.map(age_s),
             not_serving_because,
             awaits_users: view.access.standing != Standing::Current,
             cluster: from.store.cluster().to_string(),

@@ -202,6 +202,10 @@ pub struct NodeStatus {
     pub awaits_version: bool,
     /// Whether the node serves nobody because its users may be out of date.
     pub awaits_users: bool,
+    /// Seconds since the newest time that the archive can restore; `None` without an archive.
+    pub archive_age_s: Option<u64>,
+    /// Seconds since the last backup was finished; `None` before the first.
+    pub backup_age_s: Option<u64>,
     /// Why clients should go to another node, if they should.
     pub not_serving_because: Option<&'static str>,
     /// The target number of replicas per shard; `None` until the controller has reported it.

@@ -295,6 +295,7 @@ impl ViewKeeper {
         self.view.cluster_version = store.version();
         self.view.stats.awaits_version = store.awaits_version();
         self.view.stats.is_upgrade_held = store.is_upgrade_held();
+        self.view.stats.copies = store.copies();
         self.view.key_events = store.key_events();
         self.view.is_atomic = store.is_atomic();
         if store.routes_version() != self.routes_version {

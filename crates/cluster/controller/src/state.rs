@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::ordered::LockWait;
 use quorate_proto::{
-    Answer, CLUSTER_VERSION_MIN, CommandError, ControlCommand, ControlQuery, Delta, Epoch, FirstRegion,
-    FirstState, Heartbeat, IDS_MAX, OnDemand, Order, PlacementCommand, Recovery, SafePoint, SafePointCommand,
-    Service, StoreRecord, Survivor, TIMESTAMP_COUNT_BITS, UnsplittableSet, Users, encode_config,
-    encode_losses, encode_moves, encode_plan, encode_shards, encode_store_rows,
+    Answer, ArchiveAnswer, CLUSTER_VERSION_MIN, CommandError, ControlCommand, ControlQuery, Copies, Delta,
+    Epoch, FirstRegion, FirstState, Heartbeat, IDS_MAX, OnDemand, Order, PlacementCommand, Recovery,
+    SafePoint, SafePointCommand, Service, StoreRecord, Survivor, TIMESTAMP_COUNT_BITS, UnsplittableSet,
+    Users, encode_config, encode_losses, encode_moves, encode_plan, encode_shards, encode_store_rows,
 };
 use quorate_storage::engine::Pair;
 use quorate_storage::{ShardId, StoreId};
@@ -49,6 +49,8 @@ pub struct Controller {
     pub(crate) users: Users,
     /// Whether writes over several slots are atomic, once that is recorded.
     atomic: Option<bool>,
+    /// How recent the archive and the last backup are, once either was reported.
+    copies: Option<Copies>,
     /// The timestamp oracle.
     timestamps: Timestamps,
     safe_point: SafePoint,
@@ -218,6 +220,7 @@ impl StateMachine for Controller {
                 rows::SAFE_POINT => self.safe_point = rows::read_safe_point(value)?,
                 rows::CLUSTER => self.switched_to = rows::read_cluster(value)?,
                 rows::ATOMIC => self.atomic = Some(rows::read_atomic(value)?),
+                rows::COPIES => self.copies = Some(rows::read_copies(value)?),
                 rows::USERS => self.users = rows::read_users(value)?,
                 rows::TIMESTAMPS => self.timestamps = Timestamps::loaded(rows::read_timestamps(value)?),
                 [rows::SERVICE, ..] => {
@@ -275,6 +278,12 @@ impl StateMachine for Controller {
                 }
                 Ok(Answer::Ok)
             }
+            ControlCommand::Copied(report) => {
+                let copies = self.copies.get_or_insert_default();
+                copies.take_report(*report, stamp_ms);
+                rows.push(rows::copies_row(copies));
+                Ok(Answer::Ok)
+            }
             ControlCommand::SetUsers { change, table } => Ok(self.set_users(*change, table, rows)),
         };
         self.update_user_stores(rows);
@@ -307,6 +316,7 @@ impl StateMachine for Controller {
             | ControlCommand::Switch { .. }
             | ControlCommand::SetUsers { .. }
             | ControlCommand::SetAtomic { .. }
+            | ControlCommand::Copied(_)
             | ControlCommand::MakeKeySpace { .. }
             | ControlCommand::RecordKeySpace(_)
             | ControlCommand::RaiseTimestamps { .. }
@@ -401,6 +411,10 @@ impl StateMachine for Controller {
         self.switched_to.max(CLUSTER_VERSION_MIN)
     }
 
+    fn copies(&self) -> Option<Copies> {
+        self.copies
+    }
+
     fn atomic(&self) -> Option<bool> {
         self.atomic
     }
@@ -457,6 +471,11 @@ impl StateMachine for Controller {
             },
             ControlQuery::Users { has } if *has < self.users.edition => rows::users_value(&self.users),
             ControlQuery::Users { .. } => return Answer::Ok,
+            ControlQuery::ForArchiver => {
+                let key_spaces = self.key_spaces.values().cloned().collect();
+                let users = self.users.edition.change;
+                return ArchiveAnswer::Controller { key_spaces, users }.into();
+            }
             ControlQuery::SafePoint => return Answer::Int(self.safe_point.at as i64),
             ControlQuery::Moves => encode_moves(&self.moves(&overview)),
         })

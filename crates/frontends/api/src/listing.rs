@@ -40,6 +40,7 @@ impl Listing {
             ControlQuery::Config { .. } => Listing::Config,
             ControlQuery::Plan(_) => Listing::Plan,
             ControlQuery::Users { .. } => unreachable!("only stores ask for the users"),
+            ControlQuery::ForArchiver => unreachable!("an archiver decodes it"),
             ControlQuery::Moves => Listing::Moves,
             ControlQuery::SafePoint => unreachable!("it is a number"),
             ControlQuery::Losses { .. } => Listing::Losses,

@@ -133,6 +133,7 @@ pub fn keys_of_query(query: &Query) -> &[Bytes] {
         | Query::Backup(_)
         | Query::Ordered(_)
         | Query::RawBackup { .. }
+        | Query::Archive(_)
         | Query::Control(_)
         | Query::Timestamps { .. }
         | Query::TxnTimestamps { .. }

@@ -37,6 +37,13 @@ impl Cluster {
         }
     }
 
+    /// Tells the cluster of a finished backup, whose age its nodes then show. The backup is good even if that fails, as
+    /// it does with an older release or without the controller.
+    pub(super) async fn report_backup(&self) {
+        let done = Command::read("QUORATE").arg("BACKUP").arg("DONE").arg("0");
+        let _ = self.client.within(self.timeout).command(&done).await;
+    }
+
     pub(super) async fn ask(&self, command: &Command) -> Result<Reply, Failure> {
         let begun = Instant::now();
         loop {

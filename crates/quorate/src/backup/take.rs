@@ -73,6 +73,7 @@ pub(super) async fn take(
         mark_field_deadlines(to.file()).map_err(failed)?;
     }
     to.finish().map_err(failed)?;
+    cluster.report_backup().await;
     Ok(Report {
         ordered,
         users,

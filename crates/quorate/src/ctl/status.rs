@@ -6,6 +6,7 @@ use quorate_server::agreement::DISAGREEMENT;
 use quorate_server::json;
 use serde_json::json;
 
+use super::copies::Ages;
 use super::rows::{self, Fields as _, Row, ids, rows, unknown_slots};
 use super::shortage::{self, Capacity, has_leader};
 use super::table::{Format, counted, named, size, subject};
@@ -54,6 +55,7 @@ struct Answer {
     rebuilding: BTreeSet<u64>,
     /// The shards in which slots have been locked on this store for too long.
     held: BTreeSet<u64>,
+    ages: Ages,
 }
 
 /// The problems that `ctl status` would list.
@@ -82,6 +84,8 @@ pub(super) fn run(target: &Target, format: Format) -> Result<(), Failure> {
             "disks-full": seen.stores_with("full"),
             "disks-slow": seen.stores_with("slow"),
             "versions": seen.versions(),
+            "archive-age-seconds": seen.ages().archive,
+            "backup-age-seconds": seen.ages().backup,
             "problems": problems,
             "warnings": seen.warnings(),
         });
@@ -210,6 +214,10 @@ impl ClusterStatus {
         links
     }
 
+    fn ages(&self) -> Ages {
+        Ages::newest(self.answers.values().flatten().map(|answer| answer.ages))
+    }
+
     fn held(&self) -> BTreeSet<u64> {
         let answers = self.answers.values().flatten();
         answers.flat_map(|answer| &answer.held).copied().collect()
@@ -303,6 +311,7 @@ impl ClusterStatus {
 
     fn warnings(&self) -> Vec<String> {
         let mut warnings = self.zones.warnings.clone();
+        warnings.extend(self.ages().warning());
         let versions = self.versions();
         if versions.len() > 1 {
             let each = versions
@@ -374,7 +383,12 @@ impl ClusterStatus {
             (0, _) => Some("all is well, but for the warnings".to_owned()),
             _ => None,
         };
-        let lines = self.summary().into_iter().chain(findings).chain(verdict);
+        let lines = self
+            .summary()
+            .into_iter()
+            .chain(self.ages().summary())
+            .chain(findings)
+            .chain(verdict);
         lines.map(|line| line + "\n").collect()
     }
 
@@ -472,6 +486,7 @@ impl Answer {
             Reply::Error(why) => return Err(why),
             other => return Err(crate::kv::unexpected(&other).message),
         };
+        let ages = Ages::of(&text_of(&ask(&[b"INFO", b"persistence"])?));
         let mut list =
             |what: &[u8]| ask(&[b"QUORATE", what]).map(|reply| json::rows(&reply).unwrap_or_default());
         let (stores, replicas) = (list(b"STORES")?, list(b"STATUS")?);
@@ -480,6 +495,7 @@ impl Answer {
             cluster_versions: versions.cluster,
             is_upgrade_held: versions.is_held,
             warnings,
+            ages,
             unconnected: ids(&stores, "store", |row| {
                 row.number("up") == Some(0) || row.number("relayed") == Some(1)
             }),

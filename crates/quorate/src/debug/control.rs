@@ -1,6 +1,6 @@
 //! Describes membership changes and controller commands in the log as text.
 
-use quorate_proto::{ControlCommand, PlacementCommand, Service, StoreRecord, decode_membership};
+use quorate_proto::{ControlCommand, CopyReport, PlacementCommand, Service, StoreRecord, decode_membership};
 use quorate_raft::{ConfChange, ConfChangeKind};
 use quorate_server::offline::StoreId;
 
@@ -58,6 +58,12 @@ pub(super) fn command(of: &ControlCommand) -> String {
             )
         }
         ControlCommand::RaiseTimestamps { above } => format!("timestamps are raised above {above}"),
+        ControlCommand::Copied(CopyReport::ArchiveBegun) => "an archive is begun".to_owned(),
+        ControlCommand::Copied(CopyReport::Archived(time_ms)) => {
+            format!("the archive has reached {time_ms} ms")
+        }
+        ControlCommand::Copied(CopyReport::ArchiveEnded) => "the archive is forgotten".to_owned(),
+        ControlCommand::Copied(CopyReport::BackedUp) => "a backup is finished".to_owned(),
         ControlCommand::SetAtomic { is_on, is_default } => {
             let state = if *is_on { "on" } else { "off" };
             format!(

@@ -113,6 +113,16 @@ impl<R> Reads<R> {
         !self.awaits_round() && self.confirmed.is_empty()
     }
 
+    /// Whether `is_such` holds for every read that waits.
+    pub fn are_all(&self, is_such: impl Fn(&R) -> bool) -> bool {
+        let unconfirmed = self.new.iter().chain(self.rounds.values().flatten());
+        let confirmed = self.confirmed.values().flatten();
+        unconfirmed
+            .map(|waiting| &waiting.read)
+            .chain(confirmed)
+            .all(is_such)
+    }
+
     /// Whether reads wait for a quorum to confirm them.
     #[must_use]
     pub fn awaits_round(&self) -> bool {

@@ -12,7 +12,7 @@ use quorate_request::Span;
 use quorate_storage::{ClusterId, ShardId};
 
 use crate::codec::{Fixed, wire};
-use crate::{BackupStep, Epoch, FirstRegion, Membership};
+use crate::{Answer, BackupStep, Epoch, FirstRegion, Membership, encode_archive_answer};
 
 wire! {
     /// An item of an archive. Their order matters.
@@ -113,11 +113,14 @@ wire! {
             cluster: ClusterId,
             /// Their ids.
             shards: Vec<ShardId>,
-            /// The number of the last change of the users.
-            users: u64,
         } = 3,
-        /// The key spaces that were made on demand, as the controller has recorded their first shards.
-        KeySpaces(Vec<FirstRegion>) = 4,
+        /// What an archiver needs of the controller.
+        Controller {
+            /// The key spaces that were made on demand, with their first shards.
+            key_spaces: Vec<FirstRegion>,
+            /// The number of changes to the users.
+            users: u64,
+        } = 4,
     }
 
     /// Applied entries of a shard, and the shard as its leader has applied it.
@@ -180,7 +183,7 @@ wire! {
     pub struct Copies {
         /// Set while the cluster has an archive.
         pub archive: Option<ArchiveProgress>,
-        /// When the last complete backup was taken.
+        /// When the last backup was finished.
         pub backup_ms: Option<u64>,
     }
 
@@ -197,7 +200,7 @@ wire! {
     /// A change of the [`Copies`].
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum CopyReport {
-        /// An archiver has begun. Counts only if the cluster has no archive that can be restored.
+        /// An archiver has begun. Counts only if the cluster has no archive, so one that keeps restarting still looks old.
         ArchiveBegun = 1,
         /// The archive can be restored up to this time.
         Archived(u64) = 2,
@@ -205,5 +208,32 @@ wire! {
         ArchiveEnded = 3,
         /// A backup is complete.
         BackedUp = 4,
+    }
+}
+
+impl From<ArchiveAnswer> for Answer {
+    fn from(answer: ArchiveAnswer) -> Self {
+        let mut bytes = Vec::new();
+        encode_archive_answer(&mut bytes, &answer);
+        Self::Bulk(bytes.into())
+    }
+}
+
+impl Copies {
+    /// Takes a report at the controller's time. A tool's clock that is ahead cannot make an archive look newer than
+    /// that.
+    pub fn take_report(&mut self, report: CopyReport, now_ms: u64) {
+        let progress = |time_ms, is_restorable| {
+            Some(ArchiveProgress {
+                time_ms,
+                is_restorable,
+            })
+        };
+        match report {
+            CopyReport::ArchiveBegun => self.archive = self.archive.or(progress(now_ms, false)),
+            CopyReport::Archived(time_ms) => self.archive = progress(time_ms.min(now_ms), true),
+            CopyReport::ArchiveEnded => self.archive = None,
+            CopyReport::BackedUp => self.backup_ms = Some(now_ms),
+        }
     }
 }

@@ -47,7 +47,7 @@ impl Command {
 }
 
 /// The newest version of a command's bytes that this build reads.
-pub const COMMAND_VERSION: u8 = WITH_SHARED_ENTRIES;
+pub const COMMAND_VERSION: u8 = WITH_ARCHIVES;
 
 /// The versions of an entry's encoding. An entry has the cluster version that introduced its operation, and that also
 /// decides how it is applied. Version 1 lacks the wall clock.
@@ -65,6 +65,7 @@ pub(crate) const WITH_LARGE_KEYS: u8 = 11;
 const WITH_MESSAGE_ORDER: u8 = 12;
 const WITH_TIKV_TRANSACTIONS: u8 = 13;
 pub(crate) const WITH_SHARED_ENTRIES: u8 = 14;
+const WITH_ARCHIVES: u8 = 15;
 
 /// Set in the flags byte when a session follows the time.
 pub(crate) const FLAG_SESSION: u8 = 1;
@@ -181,8 +182,15 @@ pub fn feature_of(source: &[u8]) -> Option<Feature> {
         Some(&WITH_MESSAGE_ORDER) => Some(Feature::MessageOrder),
         Some(&WITH_TIKV_TRANSACTIONS) => Some(Feature::TikvTransactions),
         Some(&WITH_SHARED_ENTRIES) => Some(Feature::SharedEntries),
+        Some(&WITH_ARCHIVES) => Some(Feature::Archives),
         _ => None,
     }
+}
+
+/// The stamp of an entry's commands, without decoding them. `None` for the empty entry that begins a term.
+#[must_use]
+pub fn stamp_of(source: &[u8]) -> Option<u64> {
+    Some(u64::from_le_bytes(*source.get(2..)?.first_chunk()?))
 }
 
 /// Whether an encoded [`Command`] is a split, without decoding all of it.

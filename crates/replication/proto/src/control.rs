@@ -11,8 +11,8 @@ use quorate_storage::{ClusterId, ShardId, StoreId};
 
 use crate::codec::wire;
 use crate::{
-    Edition, Epoch, Feature, FirstRegion, OnDemand, PlacementCommand, Recovery, SafePointCommand, Service,
-    StoreRecord,
+    CopyReport, Edition, Epoch, Feature, FirstRegion, OnDemand, PlacementCommand, Recovery, SafePointCommand,
+    Service, StoreRecord,
 };
 
 wire! {
@@ -113,6 +113,8 @@ wire! {
             /// The other cluster's timestamp.
             above: u64,
         } = 58,
+        /// An archiver or a backup tool reports how recent its copy of the data is. Answers Ok.
+        Copied(CopyReport) = 96,
         /// Sets whether `MSET`, `DEL`, `UNLINK` and flushes over several slots are atomic. Answers Ok.
         SetAtomic {
             /// The new setting.
@@ -154,6 +156,8 @@ wire! {
         /// Shards that are not where the config wants them, or whose membership is changing: a
         /// [`Bulk`](crate::Answer::Bulk) for [`decode_moves`](crate::decode_moves).
         Moves = 5,
+        /// Answers an [`ArchiveAnswer::Controller`](crate::ArchiveAnswer::Controller).
+        ForArchiver = 96,
         /// The safe point, as an integer.
         SafePoint = 64,
         /// A store checks whether its ACL users are current. Answers Ok if so, and otherwise the newer users in a
@@ -195,6 +199,7 @@ impl ControlCommand {
     pub fn feature(&self) -> Option<Feature> {
         match self {
             Self::SetUsers { .. } => Some(Feature::Users),
+            Self::Copied(_) => Some(Feature::Archives),
             Self::SetAtomic { .. } => Some(Feature::CrossShard),
             Self::MakeKeySpace { space, .. } | Self::RecordKeySpace(FirstRegion { space, .. }) => {
                 Some(Feature::of_key_space(*space))

@@ -70,7 +70,7 @@ pub use clients::{
 };
 pub use coalesced_heartbeat::CoalescedHeartbeat;
 pub use codec::{DecodeError, DecodeProblem};
-pub use command::{COMMAND_VERSION, Command, feature_of, is_split};
+pub use command::{COMMAND_VERSION, Command, feature_of, is_split, stamp_of};
 pub use control::{
     ControlCommand, ControlQuery, FirstState, IDS_MAX, ShardLookup, TIMESTAMP_COUNT_BITS, TIMESTAMPS_MAX,
 };

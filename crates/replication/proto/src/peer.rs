@@ -73,6 +73,8 @@ wire! {
         /// Spreads the setting of [`ControlCommand::SetAtomic`](crate::ControlCommand::SetAtomic), as the sender knows
         /// it.
         Atomic(bool) = 88,
+        /// The controller's leader says how recent the cluster's archive and last backup are.
+        Copies(crate::Copies) = 96,
         /// Distributes the ACL users among the stores.
         Users(Box<UsersMessage>) = 17,
         /// Publish/subscribe and the invalidation of client-side caches.

@@ -7,7 +7,7 @@ use quorate_request::Address;
 use crate::codec::{Fixed, wire};
 use crate::locks::{BatchId, LockSlots, OptimisticRead, Release, ValidateRead};
 use crate::ordered::{LockWait, OrderedRead};
-use crate::{BackupQuery, BackupStep, ControlQuery, CrossShard, Feature, Run, RunIn, Session};
+use crate::{ArchiveQuery, BackupQuery, BackupStep, ControlQuery, CrossShard, Feature, Run, RunIn, Session};
 
 wire! {
     /// A request that is answered without a log entry.
@@ -93,6 +93,8 @@ wire! {
         Rest(Rest) = 11,
         /// A step of a backup.
         Backup(BackupQuery) = 12,
+        /// A step of an archiver, for a shard that is addressed by its id.
+        Archive(ArchiveQuery) = 18,
         /// Sent for a blocked client, as in BLPOP: waits until its command may succeed. Answers Ok then; the node must
         /// still send the command as a write. Answers Nil after a [`Query::Leave`], or [`Wait::GRACE_MS`] before the
         /// request's deadline.
@@ -215,6 +217,7 @@ impl Query {
             Query::Control(ControlQuery::SafePoint) => Some(Feature::OrderedKeys),
             Query::Listing { .. } => Some(Feature::Corrections),
             Query::ReadIndex => Some(Feature::FollowerReads),
+            Query::Archive(_) | Query::Control(ControlQuery::ForArchiver) => Some(Feature::Archives),
             Query::Backup(_) => Some(Feature::Backups),
             Query::LockSlots(_)
             | Query::Release(_)

@@ -659,3 +659,161 @@ fn pairs() {
             .map(|p| format!("{p:?}"))
     });
 }
+
+#[test]
+fn an_archivers_requests_and_records() {
+    use quorate_raft::{Entry, Index, Payload, SnapshotMeta, Term};
+    use quorate_storage::ShardId;
+
+    fn case<T: std::fmt::Debug>(name: &str, value: &T, encode: fn(&mut Vec<u8>, &T)) -> Case {
+        let (name, shown, mut bytes) = (name.to_owned(), format!("{value:?}"), Vec::new());
+        encode(&mut bytes, value);
+        Case { name, bytes, shown }
+    }
+    let (shard, index, term) = (ShardId(3), Index(300), Term(7));
+    let epoch = Epoch {
+        conf_ver: 2,
+        version: 5,
+    };
+    let span = quorate_request::Span::from_slots(100..200);
+    let base = Box::new(Base {
+        shard,
+        meta: SnapshotMeta {
+            index,
+            term,
+            conf_state: Default::default(),
+        },
+        epoch,
+        span: span.clone(),
+        membership: Membership::default(),
+        stamp_ms: 1_001,
+        wall_ms: 1_002,
+    });
+    let entries = vec![Entry {
+        term,
+        index,
+        payload: Payload::Normal("data".into()),
+    }];
+    let records = [
+        ("base", ArchiveRecord::Base(base.clone())),
+        (
+            "rows",
+            ArchiveRecord::Rows {
+                shard,
+                pairs: "\x01k\x01v".into(),
+                is_last: true,
+            },
+        ),
+        (
+            "entries",
+            ArchiveRecord::Entries {
+                shard,
+                entries: entries.clone(),
+            },
+        ),
+        ("break", ArchiveRecord::Break { shard }),
+        (
+            "complete",
+            ArchiveRecord::Complete {
+                begun_ms: 1_003,
+                ended_ms: 1_004,
+            },
+        ),
+        (
+            "users",
+            ArchiveRecord::Users {
+                wall_ms: 1_005,
+                dump: "dump".into(),
+            },
+        ),
+    ];
+    let cases = records.map(|(name, record)| case(name, &record, encode_archive_record));
+    check("archive_record.hex", &cases, |bytes| {
+        decode_archive_record(&bytes).map(|value| format!("{value:?}"))
+    });
+
+    let cursor = ArchiveCursor {
+        index,
+        term,
+        recoveries: 1,
+        has_base: true,
+    };
+    let state = ArchiveState {
+        cursors: [(shard, cursor)].into(),
+        children: [(ShardId(9), shard)].into(),
+        checkpoint: Some(NextCheckpoint {
+            first: 4,
+            from_ms: Some(1_004),
+        }),
+        since_ms: Some(900),
+        begun_ms: 1_003,
+        ended_ms: 1_004,
+    };
+    let cases = [case("state", &state, encode_archive_state)];
+    check("archive_state.hex", &cases, |bytes| {
+        decode_archive_state(&bytes).map(|value| format!("{value:?}"))
+    });
+
+    let page = LogPage {
+        entries,
+        epoch,
+        span,
+        given_away: 8,
+        applied: Index(301),
+    };
+    let answers = [
+        ("log", ArchiveAnswer::Log(Box::new(page))),
+        ("opened", ArchiveAnswer::Opened { view: -2, base }),
+        (
+            "shards",
+            ArchiveAnswer::Shards {
+                cluster: quorate_storage::ClusterId(1),
+                shards: vec![shard],
+            },
+        ),
+        (
+            "controller",
+            ArchiveAnswer::Controller {
+                key_spaces: Vec::new(),
+                users: 6,
+            },
+        ),
+    ];
+    let cases = answers.map(|(name, answer)| case(name, &answer, encode_archive_answer));
+    check("archive_answer.hex", &cases, |bytes| {
+        decode_archive_answer(&bytes).map(|value| format!("{value:?}"))
+    });
+
+    let request = |body| {
+        PeerMessage::Request(Request {
+            id: 1,
+            shard,
+            epoch,
+            timeout_ms: 2_000,
+            in_order: false,
+            session: None,
+            body,
+        })
+    };
+    let read = |query| request(ForwardBody::Read(query));
+    let report = ControlCommand::Copied(CopyReport::Archived(1_003));
+    let mut copies = Copies::default();
+    copies.take_report(CopyReport::BackedUp, 900);
+    copies.take_report(CopyReport::Archived(2_000), 1_003);
+    let messages = [
+        ("log", read(Query::Archive(ArchiveQuery::Log { index, term }))),
+        ("open", read(Query::Archive(ArchiveQuery::Base(BackupStep::Open)))),
+        ("controller", read(Query::Control(ControlQuery::ForArchiver))),
+        (
+            "report",
+            request(ForwardBody::Write(Op::Control(Box::new(report)))),
+        ),
+        ("copies", PeerMessage::Copies(copies)),
+    ];
+    let cases = peer_cases(
+        messages
+            .into_iter()
+            .map(|(name, message)| (name.to_owned(), message)),
+    );
+    check("archive.hex", &cases, decode_peer);
+}

@@ -414,6 +414,7 @@ impl Links {
                 | PeerMessage::PubSub(_)
                 | PeerMessage::FirstRegion(_)
                 | PeerMessage::Atomic(_)
+                | PeerMessage::Copies(_)
                 | PeerMessage::CoalescedHeartbeat(_)
                 | PeerMessage::RecoverWithout { .. }
                 | PeerMessage::Circuit(_)

@@ -229,6 +229,7 @@ impl Control {
         if let Some(answer) = self.answer_heartbeat(host, shards, times, beat) {
             host.send((from, PeerMessage::HeartbeatAnswer(answer)));
             self.tell_atomic(host, from);
+            self.tell_copies(host, from);
             self.send_instructions(host, shards, times, from);
         }
     }

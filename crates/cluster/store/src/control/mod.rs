@@ -14,10 +14,12 @@
 //! | `key_spaces` | requests the creation of on-demand key spaces |
 //! | `switching` | raises the cluster version after a rolling upgrade, or holds it |
 //! | `atomic` | distributes the setting that makes multi-slot writes atomic |
+//! | `copies` | distributes how recent the archive and the last backup are |
 
 mod atomic;
 pub(crate) mod client;
 pub(crate) mod collector;
+mod copies;
 pub(crate) mod heartbeats;
 mod key_spaces;
 pub(crate) mod orders;

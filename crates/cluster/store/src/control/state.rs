@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_proto::{Answer, ControlQuery};
+use quorate_proto::{Answer, ControlQuery, Copies};
 use quorate_storage::engine::{EngineError, Pair, View};
 use quorate_storage::{ShardId, StoreId};
 
@@ -29,10 +29,12 @@ pub(crate) struct Control {
     /// This store's copy of the setting for atomic multi-slot writes; see `atomic`. The first worker keeps it up to
     /// date.
     pub(super) atomic: Option<bool>,
+    /// How recent the archive and the last backup are; see `copies`. Other workers follow the first.
+    pub(crate) copies: Copies,
 }
 
 impl Control {
-    pub(crate) fn new(machine: Box<dyn StateMachine>, atomic: Option<bool>) -> Self {
+    pub(crate) fn new(machine: Box<dyn StateMachine>, atomic: Option<bool>, copies: Copies) -> Self {
         Self {
             machine,
             client: ControllerClient::default(),
@@ -43,6 +45,7 @@ impl Control {
             reports: BTreeMap::new(),
             peer_connected: 0,
             atomic,
+            copies,
         }
     }
 

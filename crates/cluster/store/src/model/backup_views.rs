@@ -1,4 +1,4 @@
-//! The snapshots (*views*) of shards that backups read, one page per request (B1).
+//! The snapshots (*views*) of shards that backups and archivers read, one page per request (B1).
 //!
 //! A view is opened like any other read, so it is linearizable. After that it needs no replica: it stays readable if
 //! the shard splits, changes its leader or leaves this store.
@@ -8,16 +8,20 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_model_common::{Space, Spaces};
+use bytes::Bytes;
+use quorate_model_common::{Exported, Space, Spaces};
 use quorate_model_ordered::{BackupCursor, Shard};
 use quorate_model_redis::backup::{self, Cursor};
 use quorate_model_redis::{KeyCounts, ReadTime};
-use quorate_proto::{Answer, BackupStep, CommandError, Moment, ReplyWriter, UnsplittableSet, encode_moment};
+use quorate_proto::{
+    Answer, BackupStep, CommandError, Moment, ReplyWriter, UnsplittableSet, encode_moment, encode_pair,
+};
 use quorate_request::Span;
 use quorate_storage::StoreId;
 use quorate_storage::engine::{Engine, EngineError, Snapshot, View};
 
 use super::reading::{Found, Reading};
+use super::rows::export;
 use super::verdicts::Served;
 use crate::pending::jobs::JobKind;
 use crate::shared::Shared;
@@ -26,6 +30,9 @@ use crate::shared::Shared;
 const VIEWS_MAX: usize = 16;
 /// A view that is not used for this long is closed.
 const IDLE_US_MAX: u64 = 60_000_000;
+
+/// The size of a page of a base, unless a single row is larger.
+const ROWS_BYTES: usize = 1 << 20;
 
 /// The views that are open.
 pub(crate) struct BackupViews {
@@ -62,6 +69,8 @@ pub(crate) enum Opener {
 pub(crate) enum Place {
     Slots((Spaces, ReadTime), Cursor),
     Raw(Space, BackupCursor),
+    /// An archive's base: the rows after this one, as a Raft snapshot carries them.
+    Rows(Spaces, Option<Bytes>),
 }
 
 impl BackupViews {
@@ -75,22 +84,22 @@ impl BackupViews {
         }
     }
 
-    /// Opens a view of a shard whose applied state `moment` describes.
-    pub(crate) fn open(
+    /// Opens a view of a shard whose applied state `moment` describes. Returns its number.
+    pub(crate) fn add(
         &mut self,
         engine: &dyn Engine,
         first: Place,
-        (moment, given_away): (Moment, UnsplittableSet),
+        moment: Moment,
         by: Opener,
         now_us: u64,
-    ) -> Answer {
+    ) -> Result<i64, CommandError> {
         let mut of_shard = self
             .open
             .iter()
             .filter(|(_, opened)| opened.moment.shard == moment.shard);
         if of_shard.clone().count() >= VIEWS_MAX {
             let Some((&oldest, _)) = of_shard.find(|(_, opened)| opened.is_unclaimed) else {
-                return Answer::Error(CommandError::TooManyViews);
+                return Err(CommandError::TooManyViews);
             };
             self.open.remove(&oldest);
         }
@@ -98,7 +107,7 @@ impl BackupViews {
         self.next = number.wrapping_add(1);
         let opened = Opened {
             snapshot: engine.snapshot(),
-            moment: moment.clone(),
+            moment,
             pages: Shared::new(Pages {
                 read: 0,
                 last: None,
@@ -108,8 +117,24 @@ impl BackupViews {
             is_unclaimed: by == Opener::Batch,
         };
         self.open.insert(number, opened);
+        Ok(number)
+    }
+
+    /// Opens a view, and answers as a backup tool expects.
+    pub(crate) fn open(
+        &mut self,
+        engine: &dyn Engine,
+        first: Place,
+        (moment, given_away): (Moment, UnsplittableSet),
+        by: Opener,
+        now_us: u64,
+    ) -> Answer {
         let (mut reply, mut bytes) = (ReplyWriter::default(), Vec::new());
         encode_moment(&mut bytes, &moment);
+        let number = match self.add(engine, first, moment, by, now_us) {
+            Ok(number) => number,
+            Err(error) => return Answer::Error(error),
+        };
         // An older backup tool refuses the long reply, as it should: it would omit the databases that were split off.
         let is_long = by == Opener::Batch || given_away != UnsplittableSet::NONE;
         reply.array(if is_long { 4 } else { 2 });
@@ -167,6 +192,15 @@ impl Pages {
                 let page = backup::page(view, *state, &span.slots(), from)?;
                 self.next = page.next.map(|next| Place::Slots(*state, next));
                 Ok(Answer::Bulk(page.records))
+            }
+            Some(Place::Rows(spaces, after)) => {
+                let Exported { pairs, more } = export(view, *spaces, span, after.as_deref(), ROWS_BYTES)?;
+                self.next = more.map(|last| Place::Rows(*spaces, Some(last)));
+                let mut bytes = Vec::new();
+                for (key, value) in &pairs {
+                    encode_pair(&mut bytes, key, value);
+                }
+                Ok(Answer::Bulk(bytes.into()))
             }
             Some(Place::Raw(space, from)) => {
                 let shard = Shard {

@@ -75,23 +75,32 @@ impl Context<'_> {
         if step == BackupStep::Open {
             return Served::answer(self.open_view(start, first, Opener::Client));
         }
+        self.serve_view(step)
+    }
+
+    /// Answers a step on a view that is open, or Nil if it is not on this store.
+    pub(super) fn serve_view(&self, step: BackupStep) -> Served {
         let served = self.services.backup_views.lock().serve(step, self.times.mono_us);
         served.unwrap_or(Served::answer(Answer::Nil))
     }
 
-    pub(super) fn open_view(&self, start: &Address, first: Place, by: Opener) -> Answer {
+    /// What a view shows that is opened now.
+    pub(super) fn moment(&self, start: &Address, first: &Place) -> Moment {
         // B1: the span is that of the state in the view, whatever the client knows of splits.
-        let moment = Moment {
+        Moment {
             cluster: self.services.cluster,
             shard: self.shard.descriptor.shard,
             span: self.shard.descriptor.span.starting_at(start),
             index: self.shard.applied.index,
-            wall_ms: match &first {
+            wall_ms: match first {
                 Place::Slots((_, time), _) => time.wall_ms,
-                Place::Raw(..) => self.times.wall_ms,
+                Place::Raw(..) | Place::Rows(..) => self.times.wall_ms,
             },
-        };
-        let shown = (moment, self.shard.descriptor.given_away);
+        }
+    }
+
+    pub(super) fn open_view(&self, start: &Address, first: Place, by: Opener) -> Answer {
+        let shown = (self.moment(start, &first), self.shard.descriptor.given_away);
         self.services
             .backup_views
             .lock()

@@ -45,6 +45,7 @@ fn depends_on_earlier(command: &ControlCommand) -> bool {
         | ControlCommand::Switch { .. }
         | ControlCommand::SetUsers { .. }
         | ControlCommand::SetAtomic { .. }
+        | ControlCommand::Copied(_)
         | ControlCommand::MakeKeySpace { .. }
         | ControlCommand::RecordKeySpace(_)
         | ControlCommand::RaiseTimestamps { .. }

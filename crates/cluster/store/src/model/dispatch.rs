@@ -29,7 +29,7 @@ use super::redis::summary::Summary;
 use super::redis::watching::bound_watches;
 use super::rsm::{self, CONTROLLER};
 use super::verdicts::{Admission, Served};
-use super::{controller, ordered};
+use super::{archive, controller, ordered};
 use crate::pending::jobs::JobKind;
 use crate::pending::search::Searcher;
 use crate::pending::waiters::PendingRead;
@@ -271,6 +271,7 @@ impl Model {
         read: &PendingRead,
     ) -> Result<Served, EngineError> {
         let served = match (&mut *self, &read.query) {
+            (_, Query::Archive(query)) => Ok(archive::serve(context, *query)),
             (
                 Self::Controller(_),
                 Query::Control(_)

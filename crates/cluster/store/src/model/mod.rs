@@ -13,6 +13,7 @@
 //! | `rows`, `garbage` | all rows of a shard, for snapshots, digests and deletion |
 //! | `backup_views` | the snapshots that backups read |
 //! | `offline` | reads a shard that no replica serves |
+//! | `archive` | the entries and bases that an archiver reads |
 //! | `reading` | a read that can run on any thread |
 //! | `following` | follower reads |
 //! | `services`, `worker_io` | state that a worker's models share, and how it reaches other stores |
@@ -24,6 +25,7 @@
 //! | `split_search` | finding where to split a shard |
 //! | `unsplittables` | moving a Redis database to a dedicated shard |
 
+mod archive;
 mod backup_views;
 mod context;
 mod controller;

@@ -11,8 +11,8 @@ use quorate_model_common::{Space, Txn};
 use quorate_model_redis as kv;
 use quorate_proto::ordered::LockWait;
 use quorate_proto::{
-    Answer, CLUSTER_VERSION_MIN, CommandError, ControlCommand, ControlQuery, FirstRegion, Heartbeat, Order,
-    Recovery, Survivor, UnsplittableSet, Users,
+    Answer, CLUSTER_VERSION_MIN, CommandError, ControlCommand, ControlQuery, Copies, FirstRegion, Heartbeat,
+    Order, Recovery, Survivor, UnsplittableSet, Users,
 };
 use quorate_raft::Term;
 use quorate_storage::engine::{EngineError, Pair, View};
@@ -157,6 +157,11 @@ pub trait StateMachine: Send {
     /// Commands that put into the log what heartbeats have reported. The leader proposes each, and again until it is
     /// applied.
     fn commands_due(&self, leadership: Leadership) -> Vec<ControlCommand>;
+
+    /// How recent the archive and the last backup are; `None` before the first report.
+    fn copies(&self) -> Option<Copies> {
+        None
+    }
 
     /// Whether writes over several slots are atomic, if the log has said so.
     fn atomic(&self) -> Option<bool> {

@@ -3,7 +3,7 @@
 use quorate_model_redis::KeyCounts;
 use quorate_model_redis::commands::count_receivers;
 use quorate_proto::ordered::OrderedAnswer;
-use quorate_proto::{Answer, ForwardBody, Op, Outcome, Query};
+use quorate_proto::{Answer, ArchiveQuery, ForwardBody, Op, Outcome, Query};
 use quorate_storage::engine::{Engine, EngineError};
 use quorate_storage::{ClusterId, Identity};
 
@@ -59,6 +59,9 @@ impl Services {
     pub(crate) fn serve_here(&self, body: &ForwardBody, now_us: u64) -> Option<Served> {
         match body {
             ForwardBody::Read(Query::Backup(query)) => self.backup_views.lock().serve(query.step, now_us),
+            ForwardBody::Read(Query::Archive(ArchiveQuery::Base(step))) => {
+                self.backup_views.lock().serve(*step, now_us)
+            }
             // Refuse an oversized write before it reaches a peer or a log.
             ForwardBody::Write(Op::Ordered(write)) => write
                 .check()

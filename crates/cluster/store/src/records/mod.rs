@@ -8,10 +8,12 @@
 //! | `forced` | that a shard was forced to continue without its majority |
 //! | `versions` | the cluster version |
 //! | `atomic` | whether multi-slot writes are atomic |
+//! | `copies` | how recent the archive and the last backup are |
 //!
 //! Codes such as M4 name rules in `docs/internals/rules.md`.
 
 pub(crate) mod atomic;
+pub(crate) mod copies;
 pub(crate) mod descriptor;
 pub(crate) mod forced;
 pub(crate) mod marks;

@@ -3,6 +3,7 @@
 //!
 //! Codes such as Z1 name rules in `docs/internals/rules.md`.
 
+use quorate_proto::Query;
 use quorate_raft::{Index, ProgressState, ProgressView, Term};
 
 use super::lag::Follower;
@@ -36,7 +37,10 @@ impl Replica {
             && self.model.is_idle()
             && !self.is_guarded()
             && !self.has_writes()
-            && self.raft.reads().is_empty()
+            && self
+                .raft
+                .reads()
+                .are_all(|read| matches!(read.query, Query::Archive(_)))
             && !self.raft.awaits_log()
             && self.raft.transferring_to().is_none()
             && matches!(self.stage, Stage::Serving)

@@ -123,6 +123,18 @@ impl Replica {
         None
     }
 
+    /// Takes an archiver's read. It waits for no lock or script. It is no load, so an idle shard hibernates all the same,
+    /// and then confirms the read by a round of heartbeats without waking (Z1).
+    pub(crate) fn take_archive_read(&mut self, host: &mut Host, times: Times, read: PendingRead) {
+        let commit = self.raft.commit();
+        if self.is_confirmed(host, times) {
+            self.raft.reads_mut().wait_for(commit, read);
+        } else {
+            self.raft.reads_mut().ask(read, commit);
+            self.mark_dirty(host);
+        }
+    }
+
     /// R8: the index of the last unapplied entry that writes a key of this read.
     #[inline]
     pub(crate) fn logged_write(&self, query: &Query) -> Option<Index> {

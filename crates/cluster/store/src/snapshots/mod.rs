@@ -20,10 +20,12 @@
 //! | `send`, `chunking` | sends the chunks, with flow control and retransmission |
 //! | `receive`, `excerpt` | stages the chunks, and installs the snapshot (P5) |
 //! | `log_hold` | retains the log entries that the receiver needs afterwards |
+//! | `archive_hold` | retains those that the cluster's archive lacks |
 //! | `state` | the transfers in progress |
 //!
 //! Codes such as P5 name rules in `docs/internals/rules.md`.
 
+mod archive_hold;
 mod chunking;
 pub(crate) mod excerpt;
 mod log_hold;

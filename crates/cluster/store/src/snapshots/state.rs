@@ -10,6 +10,7 @@ use quorate_raft::{Index, ReplicaId};
 use quorate_storage::engine::Snapshot;
 use quorate_storage::{ShardId, StoreId};
 
+use super::archive_hold::ArchiveHold;
 use super::chunking::Chunk;
 use super::excerpt::Excerpt;
 use crate::pending::search::Search;
@@ -32,6 +33,7 @@ pub(crate) struct Snapshots {
     pub(super) catching_up: BTreeSet<Receiver>,
     /// Whether snapshots ignore the rate limit, because writes fill the log that is held for them.
     pub(super) ignores_rate: bool,
+    pub(crate) archive_hold: ArchiveHold,
 }
 
 impl Snapshots {
@@ -46,6 +48,7 @@ impl Snapshots {
             allowance: 1,
             catching_up: BTreeSet::new(),
             ignores_rate: false,
+            archive_hold: ArchiveHold::default(),
         }
     }
 

@@ -6,7 +6,7 @@
 //!
 //! Codes such as E9 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Answer, ForwardBody, Op, Outcome, Session, SessionWrite};
+use quorate_proto::{Answer, ForwardBody, Op, Outcome, Query, Session, SessionWrite};
 
 use super::Store;
 use super::read_queue::Reader;
@@ -97,6 +97,10 @@ impl Store {
                     request,
                 };
                 let replica = &mut self.shards[at];
+                if matches!(read.query, Query::Archive(_)) {
+                    replica.take_archive_read(&mut self.host, times, read);
+                    return self.serve_applied(times, at);
+                }
                 let must_wait = replica.intercepts_read(&read.query, in_order);
                 read.is_wait_optional = !must_wait && replica.has_queued_write(&read.query);
                 if must_wait || read.is_wait_optional {

@@ -77,14 +77,20 @@ impl Store {
             return true;
         };
         let needed = self.snapshots.log_needed_from(&self.host, &self.shards, at);
+        let archived = self
+            .snapshots
+            .archive_hold
+            .limit(&self.host, &self.shards, at, self.control.copies);
         let replica = &mut self.shards[at];
         let limit = replica.durable_index().min(needed.unwrap_or(Index(u64::MAX)));
+        let limit = limit.min(archived.unwrap_or(Index(u64::MAX)));
         if limit > replica.raft.log().base().0 {
             let target = replica.raft.log().excess(kept_bytes, kept_count).min(limit);
             self.host.turn.log(replica.raft.compact(target));
         }
         let log = replica.raft.log();
-        needed.is_some() || log.bytes() <= bytes && log.len() <= count
+        let is_held = archived.is_some_and(|archived| archived <= replica.durable_index());
+        needed.is_some() || is_held || log.bytes() <= bytes && log.len() <= count
     }
 
     /// The last entry that a shard has applied, and the last that it has taken.

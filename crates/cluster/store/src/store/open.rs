@@ -25,11 +25,11 @@ use crate::membership::lifecycle::UnknownShards;
 use crate::model::Services;
 use crate::model::garbage::{self, Garbage};
 use crate::model::rsm::{CONTROLLER, StateMachine};
-use crate::records::atomic;
 use crate::records::descriptor::{self, Applied, Descriptor};
 use crate::records::forced::Forced;
 use crate::records::marks::load_mark;
 use crate::records::tombstone::Tombstone;
+use crate::records::{atomic, copies};
 use crate::repair::{losses, rebuild};
 use crate::replica::Replica;
 use crate::replica::consensus::new_core;
@@ -118,7 +118,7 @@ impl Store {
             let mut store = Self {
                 requests: Requests::new(process, options.seed, identity.store, worker),
                 users: UserCopy::load(&*engine)?,
-                control: Control::new(machine, atomic::load(&*engine)?),
+                control: Control::new(machine, atomic::load(&*engine)?, copies::load(&*engine)?),
                 services: Services::load(&*engine, identity, number, first_id, first)?,
                 host: Host::new(
                     Process::new(identity, process, times.mono_us),

@@ -221,6 +221,7 @@ impl Store {
             })?,
             // The driver has the connections, and takes these itself.
             PeerMessage::Clients(_) | PeerMessage::Circuit(_) | PeerMessage::Sentinel(_) => {}
+            PeerMessage::Copies(copies) => self.control.take_copies(host, shards, from, copies)?,
             PeerMessage::Atomic(is_on) => self.control.take_atomic(host, shards, from, is_on)?,
             PeerMessage::FirstRegion(first) => host.actions.instruct(Instruction::FirstRegion(first)),
             PeerMessage::Recover(recovery) => host

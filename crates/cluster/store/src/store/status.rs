@@ -342,6 +342,12 @@ impl Store {
         self.host.peers.version(store)
     }
 
+    /// How recent the cluster's archive and last backup are, as far as is known here.
+    #[must_use]
+    pub fn copies(&self) -> quorate_proto::Copies {
+        self.control.copies
+    }
+
     /// Whether `MSET`, `DEL`, `UNLINK` and flushes over several slots are to be atomic.
     #[must_use]
     pub fn is_atomic(&self) -> bool {

@@ -26,7 +26,7 @@ impl Store {
         let now_ms = self.steady_clock.now_ms(times);
         self.hibernation
             .tick(&mut self.host, &mut self.shards, times, now_ms)?;
-        self.visit_hibernating();
+        self.visit_hibernating(times);
         for nth in 0..self.shards.awake_indexes().len() {
             let at = self.shards.awake_indexes()[nth];
             self.tick_core(times, at)?;
@@ -97,9 +97,13 @@ impl Store {
     }
 
     /// Compacts the logs of a few hibernating replicas, and repeats their reports to the stores that do not hold them.
-    fn visit_hibernating(&mut self) {
+    fn visit_hibernating(&mut self, times: Times) {
         let (ticks, steps) = (self.host.ticks(), self.shards.visit_steps());
         for at in Vec::from_iter(self.shards.visit_hibernating(ticks).map(Replica::at)) {
+            // An archiver's read does not wake the replica, and its round of heartbeats may be lost.
+            if !self.shards[at].raft.reads().is_empty() {
+                self.shards[at].time_out(&mut self.host, times);
+            }
             self.shards[at].count_idle(&self.host, steps);
             self.collect_log(at);
             self.shards.repeat_report(&mut self.host, at, steps);
@@ -109,6 +113,7 @@ impl Store {
     /// The periodic work that only the first worker does. Returns a request to read the users, if one is due.
     fn store_tick(&mut self, times: Times) -> Result<Option<ClientRequest>, StoreError> {
         self.control.version_tick(&mut self.host, &self.shards)?;
+        self.control.copies_tick(&mut self.host, &self.shards)?;
         self.control.atomic_tick(&mut self.host, &self.shards)?;
         Ok(self.update_users(|store| {
             store

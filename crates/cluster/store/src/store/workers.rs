@@ -33,6 +33,7 @@ impl Store {
                 held_up_until_us: host.deadlines.held_up_until_us(),
                 is_full: host.health.is_full(),
                 replicas: self.control.replicas(),
+                copies: self.control.copies,
                 is_atomic: self.control.is_atomic(),
                 version_phase: host.version.phase,
             };
@@ -79,6 +80,7 @@ impl Store {
                 if message.from == FIRST_WORKER {
                     host.health.note_full(condition.is_full);
                     host.version.phase = condition.version_phase;
+                    self.control.copies = condition.copies;
                     self.control.follow_atomic(condition.is_atomic);
                 }
                 host.team.note_condition(message.from, condition);

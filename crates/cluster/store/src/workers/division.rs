@@ -110,6 +110,7 @@ impl Worker {
             | PeerMessage::Sentinel(_)
             | PeerMessage::Survivors(_)
             | PeerMessage::Atomic(_)
+            | PeerMessage::Copies(_)
             | PeerMessage::Recover(_)
             | PeerMessage::RecoverWithout { .. }
             | PeerMessage::Users(_) => return Some(FIRST_WORKER),

@@ -100,6 +100,7 @@ pub(crate) struct Condition {
     pub(crate) replicas: Option<u8>,
     pub(crate) is_atomic: bool,
     pub(crate) version_phase: Phase,
+    pub(crate) copies: quorate_proto::Copies,
 }
 
 /// A worker's part of the store's heartbeats.

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "an error is a failed test, in helpers too")]
 
 mod applies;
+mod archives;
 mod arrival_order;
 mod backups;
 mod clocks;

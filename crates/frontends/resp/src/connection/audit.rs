@@ -13,6 +13,8 @@ use crate::wire::Args;
 /// A connection's administrative commands that have no outcome yet.
 #[derive(Debug, Default)]
 pub(crate) struct Audits {
+    /// Whether the connection has read a shard's log, which is audited only once.
+    pub(crate) has_read_logs: bool,
     /// The command that is being executed, and the length of the output before it.
     running: Option<(Box<Audit>, usize)>,
     /// Commands that wait for their replies, in order.

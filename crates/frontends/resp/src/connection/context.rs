@@ -178,6 +178,8 @@ pub struct NodeStats {
     pub awaits_version: bool,
     /// Whether the node supports a newer cluster version, which waits for an operator to finish the upgrade.
     pub is_upgrade_held: bool,
+    /// How recent the cluster's archive and last backup are.
+    pub copies: quorate_proto::Copies,
 }
 
 /// Limits for clients.

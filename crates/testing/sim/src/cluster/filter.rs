@@ -46,6 +46,7 @@ impl Passing<'_> {
             | PeerMessage::Sentinel(_)
             | PeerMessage::Users(_)
             | PeerMessage::Atomic(_)
+            | PeerMessage::Copies(_)
             | PeerMessage::CoalescedHeartbeat(_)
             | PeerMessage::Circuit(_)
             | PeerMessage::Survivors(_) => None,
@@ -128,6 +129,8 @@ pub enum MessageKind {
     FirstRegion,
     /// The setting that makes multi-slot writes atomic.
     Atomic,
+    /// The age of the archive and of the last backup.
+    Copies,
     /// A message about users and their permissions.
     Users,
     /// Pub/sub messages and subscriptions.
@@ -176,6 +179,7 @@ impl MessageKind {
             PeerMessage::Heartbeat(_) => MessageKind::StoreHeartbeat,
             PeerMessage::HeartbeatAnswer(_) => MessageKind::StoreHeartbeatAnswer,
             PeerMessage::Survivors(_) => MessageKind::Survivors,
+            PeerMessage::Copies(_) => MessageKind::Copies,
             PeerMessage::Atomic(_) => MessageKind::Atomic,
             PeerMessage::CoalescedHeartbeat(_) => MessageKind::CoalescedHeartbeat,
             PeerMessage::Circuit(_) => MessageKind::Circuit,

@@ -86,6 +86,9 @@ pub(crate) fn kind(message: &PeerMessage) -> u64 {
             PubSubMessage::Changed { number, .. } => 17 << 59 ^ number,
         },
         PeerMessage::Survivors(survivors) => 14 << 60 ^ survivors.len() as u64,
+        PeerMessage::Copies(copies) => {
+            15 << 60 ^ 1 << 57 ^ copies.archive.map_or(0, |archive| archive.time_ms)
+        }
         PeerMessage::Atomic(is_on) => 15 << 60 ^ 1 << 58 ^ u64::from(*is_on),
         PeerMessage::CoalescedHeartbeat(coalesced_heartbeat) => {
             15 << 60 ^ 1 << 57 ^ coalesced_heartbeat.number << 20 ^ coalesced_heartbeat.news.len() as u64
@@ -165,6 +168,7 @@ pub(crate) fn text(message: &PeerMessage) -> String {
         PeerMessage::Users(message) => format!("{message:?}"),
         PeerMessage::PubSub(message) => format!("{message:?}"),
         PeerMessage::Survivors(survivors) => format!("{survivors:?}"),
+        PeerMessage::Copies(copies) => format!("{copies:?}"),
         PeerMessage::Atomic(is_on) => format!("atomic: {is_on}"),
         PeerMessage::CoalescedHeartbeat(coalesced_heartbeat) => format!("{coalesced_heartbeat:?}"),
         PeerMessage::FirstRegion(first) => format!("{first:?}"),

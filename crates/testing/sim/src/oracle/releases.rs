@@ -156,6 +156,7 @@ fn version_of(message: &PeerMessage) -> u16 {
         PeerMessage::LimitedRead { .. } => Some(Feature::LimitedReads),
         PeerMessage::Clients(_) => Some(Feature::ClientLists),
         PeerMessage::FirstRegion(_) => Some(Feature::OrderedKeys),
+        PeerMessage::Copies(_) => Some(Feature::Archives),
         PeerMessage::Atomic(_) => Some(Feature::CrossShard),
         PeerMessage::CoalescedHeartbeat(_) => Some(Feature::Sleep),
         PeerMessage::RecoverWithout { .. } => Some(Feature::RepairAfterChanges),

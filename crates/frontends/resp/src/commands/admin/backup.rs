@@ -6,11 +6,13 @@
 use quorate_acl::{Change, Existing, Restored};
 use quorate_api::arguments;
 use quorate_model_redis::commands::functions::{ADD_LIBRARIES, SHOW_LIBRARIES};
-use quorate_proto::{BackupQuery, BackupStep, Feature, ForwardBody, Op, Query, Unsplittable, Work};
+use quorate_proto::{
+    BackupQuery, BackupStep, CopyReport, Feature, ForwardBody, Op, Query, Unsplittable, Work,
+};
 use quorate_request::SLOTS;
 use quorate_store::RouteMode;
 
-use super::shards;
+use super::{archive, shards};
 use crate::commands::integer;
 use crate::connection::auth::Success;
 use crate::connection::reply::Shape;
@@ -25,7 +27,7 @@ const RESTORE_USAGE: Failure =
     Failure::Fixed("ERR usage: QUORATE RESTORE FORGET <slot> or LOAD <slot> <records> [<records> ...]");
 
 /// `QUORATE BACKUP MOMENT 0`, `OPEN slot`, `PAGE slot view page`, `KEEP slot view`, `CLOSE slot view`, `FUNCTIONS
-/// slot`.
+/// slot`, `DONE 0`.
 ///
 /// `DATABASE n` may follow, to address that database's dedicated shard, and then `STORE id`, the store that has the
 /// view.
@@ -45,6 +47,10 @@ pub(crate) fn backup(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
             let dedicated = ctx.node.dedicated_databases();
             let databases = dedicated.map(|(database, _)| database).collect();
             return session.send_cross_shard(ctx, Work::Moment { view: 0, databases }, false);
+        }
+        (b"done", 4) => {
+            session.audit(args);
+            return archive::report(session, ctx, CopyReport::BackedUp);
         }
         (b"coordinator", 4) => {
             let span = Unsplittable::Coordinator.span();

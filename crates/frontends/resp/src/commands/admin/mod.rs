@@ -4,6 +4,7 @@
 //! This file dispatches the subcommands, and handles those that only concern the connection.
 
 pub(crate) mod add_replicas;
+mod archive;
 pub(crate) mod backup;
 mod backup_ordered;
 mod controller;
@@ -34,6 +35,10 @@ commands! {
 
 /// The usage and the summary of each subcommand of QUORATE.
 pub const SUBCOMMANDS: &[(&str, &str)] = &[
+    (
+        "ARCHIVE SHARDS|LOG|OPEN|PAGE|CLOSE|FORGET [arg...]",
+        "Read the shards' logs and states. `quorate archive` sends it.",
+    ),
     (
         "ATOMIC [ON|OFF]",
         "Show or set whether MSET, DEL, UNLINK and flushes over several slots are atomic.",
@@ -159,6 +164,7 @@ fn quorate(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>
         b"restore" if backup_ordered::is_ordered_step(args) => backup_ordered::restore(session, args, ctx),
         b"backup" => backup::backup(session, args, ctx),
         b"restore" => backup::restore(session, args, ctx),
+        b"archive" => archive::archive(session, args, ctx),
         b"atomic" => shards::atomic(session, args, ctx),
         b"users" => backup::users(session, args, ctx),
         b"help" => {

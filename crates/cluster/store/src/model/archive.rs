@@ -1,0 +1,83 @@
+//! Serves an archiver: the applied entries of a shard, and its whole state as a base for them (Y5).
+//!
+//! Both are read like any linearizable read. So an answer has every entry that any replica had applied when the request
+//! arrived.
+//!
+//! Codes such as Y5 name rules in `docs/internals/rules.md`.
+
+use quorate_proto::{Answer, ArchiveAnswer, ArchiveQuery, BackupStep, Base, LogPage};
+use quorate_raft::{Index, SnapshotMeta, Storage as _, Term};
+
+use super::backup_views::{Opener, Place};
+use super::context::{Context, ShardState};
+use super::rsm::CONTROLLER;
+use super::verdicts::Served;
+
+/// The size of a page of entries, unless a single one is larger. It is encoded on the reactor.
+const PAGE_BYTES: u64 = 1 << 20;
+const PAGE_ENTRIES: u64 = 4096;
+
+pub(super) fn serve(context: &Context<'_>, query: ArchiveQuery) -> Served {
+    // The controller's log and rows have the users' password hashes, which the right to read all keys does not cover.
+    if context.shard.descriptor.shard == CONTROLLER {
+        return Served::answer(Answer::Nil);
+    }
+    match query {
+        ArchiveQuery::Log { index, term } => Served::answer(match page_after(&context.shard, index, term) {
+            Some(page) => ArchiveAnswer::Log(Box::new(page)).into(),
+            None => Answer::Nil,
+        }),
+        ArchiveQuery::Base(BackupStep::Open) => Served::answer(open_base(context)),
+        ArchiveQuery::Base(step) => context.serve_view(step),
+    }
+}
+
+/// The applied entries after the given one, if the log has it. With the same term at that index, it also had the same
+/// entries before (Raft's Log Matching Property).
+fn page_after(shard: &ShardState<'_>, index: Index, term: Term) -> Option<LogPage> {
+    let (log, applied) = (shard.raft.log(), shard.applied.index);
+    if index > applied || log.term(index).ok()? != term {
+        return None;
+    }
+    let mut entries = Vec::new();
+    let last = applied.min(Index(index.0 + PAGE_ENTRIES));
+    log.entries(index.next(), last.next(), PAGE_BYTES, &mut entries)
+        .ok()?;
+    Some(LogPage {
+        entries,
+        epoch: shard.descriptor.epoch,
+        span: shard.descriptor.span.clone(),
+        given_away: shard.descriptor.given_away.0,
+        applied,
+    })
+}
+
+fn open_base(context: &Context<'_>) -> Answer {
+    let (descriptor, applied) = (context.shard.descriptor, context.shard.applied);
+    let first = Place::Rows(descriptor.spaces(), None);
+    let moment = context.moment(descriptor.span.start(), &first);
+    let base = Box::new(Base {
+        shard: descriptor.shard,
+        meta: SnapshotMeta {
+            index: applied.index,
+            term: applied.term,
+            conf_state: descriptor.conf_state.clone(),
+        },
+        epoch: descriptor.epoch,
+        span: descriptor.span.clone(),
+        membership: descriptor.membership.clone(),
+        stamp_ms: applied.stamp_ms,
+        wall_ms: moment.wall_ms,
+    });
+    let mut views = context.services.backup_views.lock();
+    match views.add(
+        context.engine,
+        first,
+        moment,
+        Opener::Client,
+        context.times.mono_us,
+    ) {
+        Ok(view) => ArchiveAnswer::Opened { view, base }.into(),
+        Err(error) => Answer::Error(error),
+    }
+}
