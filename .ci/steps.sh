@@ -88,13 +88,13 @@ node_libraries() {
   export NODE_PATH=$tools/node/node_modules
 }
 
-# conda_forge VARIABLE PROGRAM VERSION: a program that Debian lacks in this version, unless the variable names one.
+# conda_forge VARIABLE PACKAGE VERSION [PROGRAM]: a program that Debian lacks in this version, unless the variable names one.
 conda_forge() {
   [ -z "${!1:-}" ] || return 0
-  local prefix=$tools/$2-$3
-  if [ ! -x "$prefix/bin/$2" ]; then
-    command -v micromamba >/dev/null || fail "please install micromamba, or set $1 to the path of $2 $3"
+  local prefix=$tools/$2-$3 program=${4:-$2}
+  if [ ! -x "$prefix/bin/$program" ]; then
+    command -v micromamba >/dev/null || fail "please install micromamba, or set $1 to the path of $program $3"
     micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge "$2=$3"
   fi
-  export "$1=$prefix/bin/$2"
+  export "$1=$prefix/bin/$program"
 }

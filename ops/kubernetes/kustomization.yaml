@@ -5,6 +5,8 @@ resources:
   - statefulset.yaml
   - services.yaml
   - policies.yaml
+# A continuous archive in a bucket: see docs/archive.md.
+# components: [archive]
 images:
   # No image is published: push yours, and name it here.
   - name: quorate

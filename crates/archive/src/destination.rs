@@ -42,6 +42,9 @@ impl FromStr for Destination {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
+        if text.is_empty() {
+            return Err(Error::Options("the destination is empty".to_owned()));
+        }
         let is_scheme = |word: &str| word.chars().all(|c| c.is_ascii_alphanumeric());
         let Some((scheme, rest)) = text.split_once("://").filter(|(word, _)| is_scheme(word)) else {
             return Ok(Self::Directory(text.into()));

@@ -12,6 +12,7 @@
 //! | `objects` | stores named objects in a directory or a bucket, with retries |
 //! | `format` | the names and bytes of the objects |
 //! | `catalog`, `reader` | find the checkpoints and the newest piece; read pieces in order |
+//! | `verify` | checks a whole archive |
 //! | `writer`, `prune` | append pieces, one writer at a time; delete what the retention does not need |
 //! | [`replay`] | rebuilds the data as it was at a time |
 
@@ -26,6 +27,7 @@ mod reader;
 pub mod replay;
 #[cfg(test)]
 mod tests;
+mod verify;
 mod writer;
 
 use std::fmt;
@@ -37,6 +39,7 @@ pub use error::Error;
 pub use format::{Checkpoint, PIECE_BYTES, Piece};
 pub use objects::S3Options;
 pub use reader::Reader;
+pub use verify::Verdict;
 pub use writer::{IDLE_INTERVAL, Writer, WriterOptions};
 
 use objects::Objects;

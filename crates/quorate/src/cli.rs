@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::{
-    backup, bench, cert, check, credentials, ctl, debug, dev, flags, kv, manuals, migrate, serve, shell, sim,
-    variables,
+    archive, backup, bench, cert, check, credentials, ctl, debug, dev, flags, kv, manuals, migrate, serve,
+    shell, sim, variables,
 };
 
 /// The command succeeded.
@@ -104,7 +104,9 @@ enum Command {
     Ctl(ctl::CtlArgs),
     /// Write all keys of a running cluster to a file, or verify such a file
     Backup(backup::BackupArgs),
-    /// Fill an empty cluster from a backup, or bring back some keys
+    /// Keep a continuous archive of a cluster, from which any time can be restored
+    Archive(archive::ArchiveArgs),
+    /// Fill an empty cluster from a backup or an archive, or bring back some keys
     Restore(backup::RestoreArgs),
     /// Copy keys from a running Redis or an RDB file, or run a file of commands
     Import(migrate::import::ImportArgs),
@@ -165,6 +167,7 @@ pub fn run() -> ExitCode {
         Command::Settle(args) => kv::settle(args),
         Command::Ctl(args) => ctl::run(args),
         Command::Backup(args) => backup::backup(args),
+        Command::Archive(args) => archive::run(&args),
         Command::Restore(args) => backup::restore(args),
         Command::Import(args) => migrate::import::run(&args),
         Command::Export(args) => migrate::export::run(&args),

@@ -15,8 +15,9 @@ const REDIS: [(&str, &str); 4] = [
     ("verbose", "debug"),
 ];
 /// The parts of the program that log.
-const PARTS: [&str; 10] = [
+const PARTS: [&str; 11] = [
     "quorate",
+    "quorate_archive",
     "quorate_audit",
     "quorate_client",
     "quorate_controller",

@@ -64,7 +64,7 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
         .map_err(|error| Failure::new(format!("cannot watch for signals: {error}")))?;
     let config = ServerConfig::load(args.layer, args.config.as_deref())
         .map_err(|error| Failure::usage(error.to_string()))?;
-    init_logs(&config)?;
+    init_logs(&config.log_level, config.log_format)?;
     for unknown in variables::unknown() {
         tracing::warn!("{unknown}");
     }
@@ -80,22 +80,21 @@ pub fn run(args: ServeArgs) -> Result<(), Failure> {
     })
 }
 
-fn log_filter(config: &ServerConfig) -> Result<EnvFilter, Failure> {
+fn log_filter(given: &str) -> Result<EnvFilter, Failure> {
     let wrong = |error: String| {
-        let given = &config.log_level;
         Failure::usage(format!(
             "log_level is `{given}`, but it must be a level, or a list such as info,quorate_store=debug: {error}"
         ))
     };
-    let filter = log_level::filter(&config.log_level).map_err(wrong)?;
+    let filter = log_level::filter(given).map_err(wrong)?;
     EnvFilter::try_new(filter).map_err(|error| wrong(error.to_string()))
 }
 
-fn init_logs(config: &ServerConfig) -> Result<(), Failure> {
+pub(crate) fn init_logs(level: &str, format: LogFormat) -> Result<(), Failure> {
     let logs = tracing_subscriber::fmt()
-        .with_env_filter(log_filter(config)?)
+        .with_env_filter(log_filter(level)?)
         .with_writer(std::io::stderr);
-    match config.log_format {
+    match format {
         LogFormat::Text => {
             logs.with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr()))
                 .init();
@@ -108,7 +107,7 @@ fn init_logs(config: &ServerConfig) -> Result<(), Failure> {
 /// The first SIGTERM or SIGINT sets the flag, and a second one ends the process at once with exit code 1. While the
 /// node is starting, which may take a minute, the first one ends it with exit code 0: the node has not acknowledged
 /// anything yet.
-fn watch_signals(shutdown: &Arc<AtomicBool>, starting: &Arc<AtomicBool>) -> std::io::Result<()> {
+pub(crate) fn watch_signals(shutdown: &Arc<AtomicBool>, starting: &Arc<AtomicBool>) -> std::io::Result<()> {
     for signal in [SIGTERM, SIGINT] {
         signal_hook::flag::register_conditional_shutdown(signal, 0, starting.clone())?;
         // The order matters: the conditional exit must read the flag before the same signal sets it.

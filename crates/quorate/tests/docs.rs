@@ -80,7 +80,11 @@ fn a_file_whose_comments_cite_a_rule_says_where_the_rules_are() {
     let mut sources = files(&root().join("crates"), ".rs");
     sources.retain(|path| path.iter().any(|part| part == "src") && !path.iter().any(|part| part == "table"));
     sources.retain(|path| {
-        let text = read(path);
+        let mut text = read(path);
+        if path.to_string_lossy().contains("archive") {
+            // There it is the storage service, not the rule.
+            text = text.replace("S3", "");
+        }
         let mut comments = text.lines().filter(|line| line.trim_start().starts_with("//"));
         comments.any(|line| !rules(line).is_empty()) && !text.contains("rules.md")
     });

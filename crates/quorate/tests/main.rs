@@ -4,6 +4,7 @@
 
 mod agreement;
 mod applications;
+mod archiver;
 mod audit;
 mod away;
 mod backup;

@@ -1,5 +1,6 @@
 //! `debug`: inspects the data directory of a node that is not running.
 
+mod archive;
 mod control;
 mod recover;
 mod text;
@@ -39,6 +40,8 @@ enum DebugCommand {
     Digest(DigestArgs),
     /// Recover shards that have lost their majority for good, from stopped stores
     Recover(recover::Recover),
+    /// Print the checkpoints of an archive, or the records of one of its pieces
+    Archive(archive::ArchiveArgs),
 }
 
 #[derive(Args, Debug)]
@@ -91,6 +94,7 @@ pub fn run(args: DebugArgs) -> Result<(), Failure> {
         DebugCommand::Key(args) => key(&args),
         DebugCommand::Digest(args) => digest(&args),
         DebugCommand::Recover(args) => recover::run(&args),
+        DebugCommand::Archive(args) => archive::run(&args),
     }
 }
 

@@ -43,7 +43,7 @@ fn settings(args: &ServeArgs, line: &ArgMatches, warnings: &mut Vec<String>) -> 
     let file = file.map_err(|error| error.to_string())?.unwrap_or_default();
     let layer = args.layer.clone().over(file.clone());
     let config = ServerConfig::resolve(layer.clone()).map_err(|error| error.to_string())?;
-    log_filter(&config).map_err(|failure| failure.message)?;
+    log_filter(&config.log_level).map_err(|failure| failure.message)?;
     warnings.extend(quorate_server::check(&config).map_err(|error| error.to_string())?);
 
     let source = |key| match line.subcommand().and_then(|(_, serve)| serve.value_source(key)) {

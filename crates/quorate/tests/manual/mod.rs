@@ -55,6 +55,7 @@ pages! {
     start: "docs/start.md", "needs redis-py";
     operations: "docs/operations.md", "needs curl";
     backup: "docs/backup.md", "needs redis-cli";
+    archive: "docs/archive.md", "needs redis-cli";
     grpc: "docs/grpc.md", "needs tikv-client";
     http: "docs/http.md", "needs curl";
     monitoring: "docs/monitoring.md", "needs curl";

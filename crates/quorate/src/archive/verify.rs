@@ -1,0 +1,93 @@
+//! What `backup verify` prints of an archive.
+
+use std::ops::RangeInclusive;
+use std::time::Instant;
+
+use indicatif::{HumanBytes, HumanCount, ProgressBar, ProgressFinish};
+use quorate_archive::replay::format_time;
+use quorate_archive::{Archive, Verdict};
+use serde_json::{Value, json};
+
+use super::{about, block_on};
+use crate::cli::Failure;
+
+/// Checks the archive and lists its times. It fails if anything is damaged, or if no time can be restored.
+pub(crate) fn verify(archive: &Archive, is_json: bool) -> Result<(), Failure> {
+    let begun = Instant::now();
+    let verdict = block_on(async {
+        let bar = ProgressBar::no_length().with_finish(ProgressFinish::AndClear);
+        crate::output::style(&bar, "  verify [{bar:40}] {percent:>3}%");
+        let progress = |done, all| {
+            bar.set_length(all);
+            bar.set_position(done);
+        };
+        archive
+            .verify(progress)
+            .await
+            .map_err(|error| about(archive, error))
+    })?;
+    let seconds = begun.elapsed().as_secs_f64();
+    if is_json {
+        println!("{}", json(&verdict, seconds));
+    } else {
+        println!("{}", text(&verdict, seconds));
+    }
+    match verdict.problems.first() {
+        Some(problem) => Err(about(
+            archive,
+            format!("{problem}; only the listed times can be restored"),
+        )),
+        None if verdict.times.is_empty() => Err(about(archive, "no time can be restored yet")),
+        None => Ok(()),
+    }
+}
+
+fn text(verdict: &Verdict, seconds: f64) -> String {
+    let done = if verdict.problem_count == 0 {
+        "verified"
+    } else {
+        "read"
+    };
+    let mut lines = vec![
+        format!("{done} {} in {seconds:.1} s", HumanBytes(verdict.bytes)),
+        format!("cluster  {}", verdict.cluster),
+        format!("pieces   {}", HumanCount(verdict.pieces)),
+    ];
+    let mut list = |heading: &str, items: Vec<String>| {
+        let headings = std::iter::once(heading).chain(std::iter::repeat(""));
+        lines.extend(
+            headings
+                .zip(items)
+                .map(|(heading, item)| format!("{heading:9}{item}")),
+        );
+    };
+    let range = |times: &RangeInclusive<u64>| {
+        format!(
+            "from {} to {}",
+            format_time(*times.start()),
+            format_time(*times.end())
+        )
+    };
+    list("times", verdict.times.iter().map(range).collect());
+    let more = verdict.problem_count - verdict.problems.len() as u64;
+    let more = (more > 0).then(|| format!("and {} more", HumanCount(more)));
+    list("damage", verdict.problems.iter().cloned().chain(more).collect());
+    lines.join("\n")
+}
+
+fn json(verdict: &Verdict, seconds: f64) -> Value {
+    let range = |times: &RangeInclusive<u64>| {
+        let (&from, &to) = (times.start(), times.end());
+        json!({"from": format_time(from), "to": format_time(to), "from-ms": from, "to-ms": to})
+    };
+    json!({
+        "bytes": verdict.bytes,
+        "seconds": seconds,
+        "cluster": verdict.cluster.to_string(),
+        "pieces": verdict.pieces,
+        "checkpoints": verdict.checkpoints,
+        "times": verdict.times.iter().map(range).collect::<Vec<_>>(),
+        "problems": verdict.problems,
+        "problem-count": verdict.problem_count,
+    })
+}

@@ -1,0 +1,155 @@
+//! `quorate archive` and `backup verify` as processes: signals, exit codes, a second archiver, damage and pruning.
+
+use std::fs;
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+
+use crate::support::{Cluster, ask, ok, page, quorate, run_to_end, until};
+
+const WITHIN: Duration = Duration::from_secs(60);
+
+/// A process that is killed when this is dropped.
+pub struct Archiver(Child);
+
+impl Archiver {
+    pub fn start(cluster: &Cluster, destination: &Path, flags: &[&str]) -> Self {
+        let mut command = archive(cluster, destination);
+        Self(command.args(flags).stderr(Stdio::null()).spawn().unwrap())
+    }
+
+    fn terminate(mut self) -> Option<i32> {
+        kill_process(Pid::from_child(&self.0), Signal::TERM).unwrap();
+        self.0.wait().unwrap().code()
+    }
+}
+
+impl Drop for Archiver {
+    fn drop(&mut self) {
+        // It may have ended already.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+fn archive(cluster: &Cluster, destination: &Path) -> Command {
+    let mut command = quorate();
+    command
+        .arg("archive")
+        .arg(destination)
+        .args(["--endpoints", &cluster.addrs().join(",")]);
+    command
+}
+
+/// The exit code and the report of `backup verify`.
+fn verify(destination: &Path) -> (Option<i32>, Value) {
+    let output = quorate()
+        .args(["backup", "verify", "--json"])
+        .arg(destination)
+        .output()
+        .unwrap();
+    (
+        output.status.code(),
+        serde_json::from_slice(&output.stdout).unwrap_or_default(),
+    )
+}
+
+/// Writes to the cluster until the archive is sound and its report is as wanted.
+fn verified(cluster: &Cluster, destination: &Path, is_wanted: impl Fn(&Value) -> bool) -> Value {
+    let (mut client, mut found) = (cluster.client(0), (None, Value::Null));
+    until("the archive is as wanted", || {
+        assert_eq!(ask(&mut client, "SET greeting hello"), ok());
+        found = verify(destination);
+        found.0 == Some(0) && is_wanted(&found.1)
+    });
+    found.1
+}
+
+#[track_caller]
+fn assert_refused(command: Command, code: i32, why: &str) {
+    let (status, error) = run_to_end(command, WITHIN);
+    assert!(status == Some(code) && error.contains(why), "{status:?}: {error}");
+}
+
+#[test]
+fn an_archiver_stops_resumes_and_recovers_from_damage_with_new_bases() {
+    let cluster = Cluster::alone();
+    let destination = cluster.dir.path().join("archive");
+    let archiver = Archiver::start(&cluster, &destination, &[]);
+    let first = verified(&cluster, &destination, |_| true);
+    assert_refused(archive(&cluster, &destination), 1, "another archiver is writing");
+    assert_eq!(archiver.terminate(), Some(0));
+    assert_refused(
+        archive(&Cluster::alone(), &destination),
+        1,
+        "this is the archive of cluster",
+    );
+
+    let archiver = Archiver::start(&cluster, &destination, &["--new-bases"]);
+    let second = verified(&cluster, &destination, |report| {
+        report["checkpoints"] == 2 && report["pieces"].as_u64() > Some(6)
+    });
+    assert_eq!(archiver.terminate(), Some(0));
+    assert_eq!(second["times"].as_array().unwrap().len(), 1, "{second}");
+    assert_eq!(second["times"][0]["from"], first["times"][0]["from"]);
+
+    let printed = quorate()
+        .args(["debug", "archive", "--piece", "1"])
+        .arg(&destination)
+        .output()
+        .unwrap();
+    let printed = String::from_utf8(printed.stdout).unwrap();
+    assert!(
+        printed.starts_with("piece 1, ") && printed.contains("Base"),
+        "{printed}"
+    );
+
+    fs::write(destination.join("pieces/000000000/001"), "QRTA and then nonsense").unwrap();
+    let (code, damaged) = verify(&destination);
+    assert_eq!(code, Some(1));
+    assert_eq!(
+        damaged["problems"][0],
+        "pieces/000000000/001 is damaged: its checksum is wrong"
+    );
+    assert!(
+        damaged["times"][0]["from-ms"].as_u64() > first["times"][0]["to-ms"].as_u64(),
+        "{damaged}"
+    );
+
+    // Pruning removes the damaged piece with its checkpoint.
+    let archiver = Archiver::start(&cluster, &destination, &["--retention", "1s"]);
+    verified(&cluster, &destination, |_| {
+        !destination.join("pieces/000000000/001").exists()
+    });
+    assert_eq!(archiver.terminate(), Some(0));
+
+    let has_age = || page(&cluster.nodes[0], "/metrics").contains("\nquorate_archive_age_seconds ");
+    until("the node reports the archive's age", has_age);
+    let mut forget = quorate();
+    forget.args(["archive", "--forget", "--endpoints", &cluster.nodes[0].addr()]);
+    assert_refused(forget, 0, "has forgotten");
+    until("the node reports no age", || !has_age());
+}
+
+#[test]
+fn a_bucket_without_keys_is_refused_before_any_request() {
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", server.local_addr().unwrap());
+    for words in ["archive", "backup verify", "restore"] {
+        let mut command = quorate();
+        command
+            .args(words.split(' '))
+            .args(["s3://bucket/prefix", "--s3-endpoint", &url]);
+        command
+            .env_clear()
+            .env("AWS_METADATA_ENDPOINT", &url)
+            .env("QUORATE_ENDPOINTS", &url["http://".len()..]);
+        assert_refused(command, 2, "--s3-instance-credentials");
+    }
+    server.set_nonblocking(true).unwrap();
+    assert!(server.accept().is_err());
+}

@@ -1,0 +1,69 @@
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: quorate-archive
+spec:
+  # An archive has one writer at a time, and a second one exits.
+  replicas: 1
+  strategy: {type: Recreate}
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: quorate-archive
+  template:
+    metadata:
+      labels:
+        # Not the nodes' label, by which the services and the disruption budget select.
+        app.kubernetes.io/name: quorate-archive
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        seccompProfile: {type: RuntimeDefault}
+      # By default a pod stays on a dead machine for five minutes, while the archive falls behind.
+      tolerations:
+        - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 10}
+        - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 10}
+      containers:
+        - name: archive
+          image: quorate
+          command: [quorate, archive, $(DESTINATION), --retention, 7d]
+          # DESTINATION, and the AWS_ variables.
+          envFrom:
+            - secretRef: {name: quorate-archive}
+          env:
+            - name: NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - {name: QUORATE_ENDPOINTS, value: "quorate.$(NAMESPACE).svc:7001"}
+            - {name: QUORATE_CACERT, value: /keys/ca.crt}
+            - {name: QUORATE_PASSWORD_FILE, value: /keys/password}
+          resources:
+            requests: {cpu: 100m, memory: 256Mi}
+            limits: {memory: 1Gi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: keys, mountPath: /keys, readOnly: true}
+      volumes:
+        - name: keys
+          secret:
+            secretName: quorate
+            # Without the nodes' key.
+            items: [{key: ca.crt, path: ca.crt}, {key: password, path: password}]
+            defaultMode: 0440
+---
+# The archiver listens on no port. It connects to the client port, which the nodes' policy leaves open.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: quorate-archive
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: quorate-archive
+  policyTypes: [Ingress]
