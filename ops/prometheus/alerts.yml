@@ -108,6 +108,18 @@ groups:
             If log syncs are slow too, it is the disks. If a node uses a whole core, split its busiest shard or add nodes.
             If only one family of commands is slow, look for large values.
 
+      # A node that is cut off does not hear of the archive's progress, so the lowest age counts.
+      - alert: QuorateArchiveBehind
+        expr: min by (job) (quorate_archive_age_seconds) > 30
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The archive of {{ $labels.job }} is {{ $value | humanizeDuration }} behind."
+          description: >-
+            Later writes cannot be restored. The log of `quorate archive` says whether it waits for the destination or
+            for the cluster; start it if it does not run. If the archive was given up, run `quorate archive --forget`.
+
   - name: quorate-node
     rules:
       - alert: QuorateNodeDown

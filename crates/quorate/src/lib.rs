@@ -5,7 +5,7 @@
 #[macro_use]
 mod output;
 
-mod archive;
+pub mod archive;
 pub mod backup;
 pub mod bench;
 pub mod cert;

@@ -14,10 +14,10 @@ use crate::support::{Cluster, ask, ok, page, quorate, run_to_end, until};
 const WITHIN: Duration = Duration::from_secs(60);
 
 /// A process that is killed when this is dropped.
-pub struct Archiver(Child);
+pub(crate) struct Archiver(Child);
 
 impl Archiver {
-    pub fn start(cluster: &Cluster, destination: &Path, flags: &[&str]) -> Self {
+    pub(crate) fn start(cluster: &Cluster, destination: &Path, flags: &[&str]) -> Self {
         let mut command = archive(cluster, destination);
         Self(command.args(flags).stderr(Stdio::null()).spawn().unwrap())
     }

@@ -226,10 +226,22 @@ fn metric_names(text: &str) -> BTreeSet<&str> {
 #[ignore = "needs promtool"]
 fn promtool_has_nothing_to_say_and_board_and_alerts_use_what_there_is() {
     let cluster = Cluster::alone_with(&SMALL_LOG);
+    let _archiver = crate::archiver::Archiver::start(&cluster, &cluster.dir.path().join("archive"), &[]);
+    let mut backup = crate::support::quorate();
+    run(backup
+        .args(["backup", "--endpoints", &cluster.nodes[0].addr()])
+        .arg(cluster.dir.path().join("backup")));
     let mut metrics = String::new();
-    until("the controller has said how many replicas are wanted", || {
+    until("the controller has told of replicas, archive and backup", || {
         metrics = page(&cluster.nodes[0], "/metrics");
-        metrics.contains("\nquorate_cluster_shards_under_replicated ")
+        let names = [
+            "cluster_shards_under_replicated",
+            "archive_age_seconds",
+            "backup_age_seconds",
+        ];
+        names
+            .iter()
+            .all(|name| metrics.contains(&format!("\nquorate_{name} ")))
     });
     let read = |path| fs::read_to_string(in_repository(path)).unwrap();
     let (rules, board) = (

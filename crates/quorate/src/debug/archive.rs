@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_archive::replay::format_time;
 use quorate_archive::{Catalog, Piece};
-use quorate_proto::{ArchiveRecord, decode_archive_record};
+use quorate_proto::{ArchiveRecord, decode_archive_record, decode_archive_state};
 use quorate_store::inspect::LoggedEntry;
 
 use super::text::entry_line;
@@ -84,5 +84,8 @@ fn print_piece(piece: &Piece) {
             Ok(other) => println!("{other:?}"),
             Err(error) => println!("unreadable: {error}"),
         }
+    }
+    if let Ok(state) = decode_archive_state(&piece.state) {
+        println!("{state:?}");
     }
 }
