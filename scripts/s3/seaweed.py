@@ -9,6 +9,7 @@ import sys
 import tempfile
 import time
 import urllib.request
+from typing import Self
 
 # SeaweedFS's default ports. They are free, because the network namespace is new.
 FILER, S3 = 8888, 8333
@@ -46,7 +47,7 @@ class Seaweed:
         }
         self.cleanup = contextlib.ExitStack()
 
-    def __enter__(self) -> "Seaweed":
+    def __enter__(self) -> Self:
         with contextlib.ExitStack() as cleanup:
             home = pathlib.Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
             user = {"name": KEY, "credentials": [{"accessKey": KEY, "secretKey": SECRET}], "actions": ["Admin"]}
