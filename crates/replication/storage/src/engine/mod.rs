@@ -243,6 +243,8 @@ pub trait Engine: View + Send {
     /// Tells the engine whether the store is refusing writes for lack of space. If so, the engine reclaims space even
     /// where the compaction would otherwise not be worth its cost.
     fn is_short_of_space(&self, _is_short: bool) {}
+    /// Begins to reclaim the space of all deleted data in the background, whatever that costs.
+    fn compact(&self) {}
     /// Lets compactions compress the lower levels with LZ4, until the engine is closed. Releases from before cluster
     /// version 11 cannot open the directory afterwards.
     fn allow_compression(&self) {}

@@ -1,11 +1,11 @@
 //! The compaction thread. It merges tables, so that reads check few of them and deleted data frees its space.
 //!
-//! There are three triggers:
+//! There are three triggers, besides an operator's request:
 //!
 //! - Size: ordinary leveled compaction.
 //! - Dead data: leveled compaction leaves deleted data in place if writes stop, or if a few small tombstones hide much.
 //!   So the thread also compacts when a range was dropped, when the store is idle or short of space, or when half of
-//!   the data is deleted, provided that this frees enough.
+//!   the data is dead, provided that this frees enough. Samples tell how much is dead, in bytes.
 //! - Scan cost: scans pay for every tombstone that is not in a cached [tombstone range](super::tombstone_ranges). Once
 //!   they have lost about as much time as a full compaction takes, everything is compacted.
 //!
@@ -13,10 +13,13 @@
 //! meanwhile.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use super::large_values::owner_of;
 use super::layers::{Shared, TICK};
-use super::tree::{Level, Step};
+use super::memtable::{Hash, NEWEST};
+use super::tree::{Level, Sample, Step};
 use crate::engine::{BatchSeq, EngineError};
 
 /// The store is idle after this many consecutive ticks without a write.
@@ -36,6 +39,10 @@ const RECLAIMED_FROM: u64 = 1 << 20;
 const WORTH_SHORT: u64 = 64;
 const WORTH_IDLE: u64 = 8;
 const WORTH_BUSY: u64 = 2;
+/// A busy store takes a sample after this many ticks, even if it has few tombstones.
+pub(super) const BUSY_SAMPLE_TICKS: u64 = 10;
+/// A sample reads the indexes of all tables. So it is followed by a pause of one tick for this many tables.
+const TABLES_PER_SAMPLE_TICK: u64 = 4;
 /// If the live data fits into this many tables, it is rewritten by one full compaction, which blocks all others.
 const REWRITTEN_TABLES_MAX: u64 = 64;
 /// The cost of a compaction, measured in tombstones skipped by a scan: per item, and fixed for its syncs.
@@ -92,15 +99,18 @@ pub(super) struct Compactor<'a> {
     has_dropped: bool,
     /// How many of the possibly shadowing items an earlier attempt found to shadow nothing.
     known: u64,
-    /// Ticks until the next sample, if the store is busy or the statistics do not call for one. Sampling reads the
-    /// tables' indexes, so the pause grows with their size.
+    /// Ticks until the next sample, if the store is busy or the statistics do not call for one.
     sample_pause: u64,
-    /// The statistics at the last sample, and the live bytes that it estimated.
-    sampled: (TableStats, u64),
+    /// Ticks since the last sample that left nothing to do.
+    unsampled_ticks: u64,
+    /// The last sample, with the statistics and the engine's change count at that time.
+    sampled: ((TableStats, u64), Sample),
     /// The count of tombstones skipped by scans, as of the last compaction that it triggered.
     skipped: u64,
-    /// The next compaction for scan cost waits until this batch is flushed.
+    /// The next compaction of everything waits until this batch is flushed.
     purge_after: Option<BatchSeq>,
+    /// Whether an operator has asked for that compaction.
+    is_purge_requested: bool,
 }
 
 impl<'a> Compactor<'a> {
@@ -113,9 +123,11 @@ impl<'a> Compactor<'a> {
             has_dropped: false,
             known: 0,
             sample_pause: 0,
+            unsampled_ticks: 0,
             sampled: Default::default(),
             skipped: 0,
             purge_after: None,
+            is_purge_requested: false,
         }
     }
 
@@ -148,9 +160,10 @@ impl<'a> Compactor<'a> {
         Ok(())
     }
 
-    fn tick(&mut self) {
+    pub(super) fn tick(&mut self) {
         self.pause = self.pause.saturating_sub(1);
         self.sample_pause = self.sample_pause.saturating_sub(1);
+        self.unsampled_ticks += 1;
         let written = self.shared.layers().written.changes;
         self.idle_ticks = if written == self.seen {
             self.idle_ticks + 1
@@ -206,21 +219,28 @@ impl<'a> Compactor<'a> {
             (stats.deletes.saturating_sub(self.known), WORTH_BUSY)
         };
         let worth = RECLAIMED_FROM.max(stats.bytes / part);
-        // One tombstone may hide 64 MiB. So unless the store is busy, sample now and then, whatever the statistics say.
-        let is_due = part != WORTH_BUSY && self.sample_pause == 0;
+        // One tombstone may hide 64 MiB. So sample now and then, whatever the statistics say.
+        let is_due =
+            self.sample_pause == 0 && (part != WORTH_BUSY || self.unsampled_ticks >= BUSY_SAMPLE_TICKS);
         if stats.bytes < worth || stats.dead_bytes(hiding) < worth && !is_due {
             self.has_dropped = false;
             return Ok(Step::Nothing);
         }
-        let table_bytes = self.shared.options.table_bytes;
-        let step = match self.alive_bytes(stats)? {
-            alive if alive + worth > stats.bytes => Step::Nothing,
+        let (sample, table_bytes) = (self.sample(stats)?, self.shared.options.table_bytes);
+        let is_worthwhile = sample.alive_bytes + worth <= stats.bytes;
+        if !is_worthwhile && self.request_flush_if_it_frees(sample, stats.bytes - worth) {
+            // The next sample follows the flush.
+            self.sample_pause = 1;
+            return Ok(Step::Nothing);
+        }
+        self.unsampled_ticks = 0;
+        let step = match sample.alive_bytes {
+            _ if !is_worthwhile => Step::Nothing,
             alive
                 if alive <= REWRITTEN_TABLES_MAX * table_bytes
                     && self.shared.space.has_for_compaction(alive) =>
             {
-                let step = self.shared.tree.compact_all(table_bytes)?;
-                self.shared.publish(None)?;
+                let step = self.compact_all()?;
                 if step == Step::Done {
                     (self.known, self.has_dropped) = (0, false);
                 }
@@ -236,7 +256,9 @@ impl<'a> Compactor<'a> {
             },
         };
         let left = TableStats::of(&self.levels());
-        self.sample_pause = left.bytes / table_bytes;
+        // A stepwise compaction may leave the dead data where it is, and must not be repeated all the time.
+        let tables_per_tick = if is_worthwhile { 1 } else { TABLES_PER_SAMPLE_TICK };
+        self.sample_pause = left.bytes / table_bytes / tables_per_tick;
         if step != Step::NoSpace {
             self.has_dropped = false;
             // Items that were flushed meanwhile have not been examined.
@@ -245,11 +267,35 @@ impl<'a> Compactor<'a> {
         Ok(step)
     }
 
-    /// Compacts tombstones away, if scans have lost enough time skipping them.
+    /// Requests a flush if at most `bytes_max` would be alive after it. A few writes a second never fill a memtable, and
+    /// keep the store from being idle, so their tombstones would stay in memory for hours.
+    fn request_flush_if_it_frees(&self, sample: Sample, bytes_max: u64) -> bool {
+        let mut layers = self.shared.layers();
+        let frees = sample.alive_bytes - sample.replaced_bytes + layers.unflushed_bytes() as u64 <= bytes_max;
+        if frees {
+            self.shared.request_flush(&mut layers);
+        }
+        frees
+    }
+
+    fn compact_all(&self) -> Result<Step, EngineError> {
+        let step = self.shared.tree.compact_all(self.shared.options.table_bytes)?;
+        if step == Step::Done {
+            self.shared.dead_bytes.store(0, Ordering::Relaxed);
+        }
+        self.shared.publish(None)?;
+        Ok(step)
+    }
+
+    /// Compacts all tombstones away, if scans have lost enough time skipping them, or an operator asks for it.
     pub(super) fn purge_deletes(&mut self) -> Result<Step, EngineError> {
         let (shared, stats) = (self.shared, TableStats::of(&self.levels()));
         let cost = SKIPS_PER_COMPACTION + SKIPS_PER_ITEM * (stats.values + stats.deletes);
-        if self.purge_after.is_none() && shared.tree.figures().skipped_deletes - self.skipped >= cost {
+        let is_requested = std::mem::take(&mut shared.layers().is_full_compaction_requested);
+        self.is_purge_requested |= is_requested;
+        if is_requested
+            || self.purge_after.is_none() && shared.tree.figures().skipped_deletes - self.skipped >= cost
+        {
             // The tombstones may still be in memtables. Request a flush but do not wait: the flush may be waiting for
             // this thread.
             self.purge_after = Some(shared.last_batch());
@@ -262,26 +308,38 @@ impl<'a> Compactor<'a> {
         {
             return Ok(Step::Nothing);
         }
-        let (bytes, table_bytes) = (TableStats::of(&self.levels()).bytes, shared.options.table_bytes);
-        // The store may be busy, so run a full compaction only if it is small.
-        let step =
-            if (1..=2 * COMPACTION_BYTES_MAX).contains(&bytes) && shared.space.has_for_compaction(bytes) {
-                let step = shared.tree.compact_all(table_bytes)?;
-                shared.publish(None)?;
-                step
-            } else {
-                self.compact_to_last_level()?.unwrap_or(Step::Done)
-            };
+        let bytes = TableStats::of(&self.levels()).bytes;
+        // The store may be busy, so run a full compaction only if it is small or was asked for.
+        let may_block = std::mem::take(&mut self.is_purge_requested) || bytes <= 2 * COMPACTION_BYTES_MAX;
+        let step = if bytes > 0 && may_block && shared.space.has_for_compaction(bytes) {
+            self.compact_all()?
+        } else {
+            self.compact_to_last_level()?.unwrap_or(Step::Done)
+        };
         self.skipped = shared.tree.figures().skipped_deletes;
         Ok(step)
     }
 
     /// Estimates the live bytes by sampling. The statistics err both ways when values differ in size, and mistake new
     /// keys for overwrites.
-    fn alive_bytes(&mut self, stats: TableStats) -> Result<u64, EngineError> {
-        if self.sampled.0 != stats {
-            let tables = Arc::clone(&self.shared.layers().tables);
-            self.sampled = (stats, tables.alive_bytes()?);
+    fn sample(&mut self, stats: TableStats) -> Result<Sample, EngineError> {
+        let layers = self.shared.layers();
+        let state = (stats, layers.written.changes);
+        if self.sampled.0 != state {
+            let (tables, memtables) = (
+                Arc::clone(&layers.tables),
+                Vec::from_iter(layers.memtables().cloned()),
+            );
+            drop(layers);
+            let sample = tables.sample(|row| {
+                let (key, hash) = (owner_of(row), Hash::of(owner_of(row)));
+                memtables
+                    .iter()
+                    .any(|memtable| memtable.get(hash, key, NEWEST).is_some())
+            })?;
+            let dead_bytes = tables.bytes().saturating_sub(sample.alive_bytes) + sample.replaced_bytes;
+            self.shared.dead_bytes.store(dead_bytes, Ordering::Relaxed);
+            self.sampled = (state, sample);
         }
         Ok(self.sampled.1)
     }

@@ -45,6 +45,13 @@ fn own(kind: u8, key: &[u8]) -> Bytes {
         .into()
 }
 
+/// The key to which a row of the tables belongs. That is its own, unless it is a separated value or its note.
+pub(super) fn owner_of(row: &[u8]) -> &[u8] {
+    row.strip_prefix(OWN)
+        .and_then(|rest| rest.get(1..))
+        .unwrap_or(row)
+}
+
 fn fits(key: &[u8]) -> bool {
     PREFIX_BYTES + key.len() < KEY_BYTES_MAX
 }

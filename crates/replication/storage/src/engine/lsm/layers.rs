@@ -77,6 +77,7 @@ pub(super) struct Layers {
     pub(super) dropping: Vec<RangeDrop>,
     is_flush_requested: bool,
     is_compaction_requested: bool,
+    pub(super) is_full_compaction_requested: bool,
     /// Why a background thread ended. Once this is set, all writes fail.
     failure: Option<String>,
 }
@@ -201,6 +202,8 @@ pub(super) struct Shared {
     /// Copies of values in `layers`, readable without the lock.
     last_batch: AtomicU64,
     durable_batch: AtomicU64,
+    /// See [`super::EngineFigures::dead_bytes`].
+    pub(super) dead_bytes: AtomicU64,
     pub(super) throttle: Throttle,
     /// Wakes the flush thread.
     to_flush: Condvar,
@@ -238,6 +241,7 @@ impl Shared {
             dropping: Vec::new(),
             is_flush_requested: false,
             is_compaction_requested: true,
+            is_full_compaction_requested: false,
             failure: None,
         };
         let current = layers.current();
@@ -245,6 +249,7 @@ impl Shared {
             reader_slots: std::array::from_fn(|_| Padded(RwLock::new(Arc::clone(&current)))),
             last_batch: 0.into(),
             durable_batch: 0.into(),
+            dead_bytes: 0.into(),
             throttle: Throttle::new(),
             layers: Mutex::new(layers),
             to_flush: Condvar::new(),

@@ -161,6 +161,8 @@ pub struct EngineFigures {
     pub unflushed_bytes: u64,
     /// Data in tables, after compression.
     pub table_bytes: u64,
+    /// The part of it that was deleted or overwritten at the time of the last sample.
+    pub dead_bytes: u64,
     /// [`Engine::is_congested`].
     pub is_congested: bool,
 }
@@ -373,6 +375,12 @@ impl Engine for LsmEngine {
         self.shared.space.available()
     }
 
+    fn compact(&self) {
+        let mut layers = self.shared.layers();
+        layers.is_full_compaction_requested = true;
+        self.shared.request_compaction(&mut layers);
+    }
+
     fn allow_compression(&self) {
         self.shared.tree.allow_compression();
     }
@@ -382,6 +390,11 @@ impl Engine for LsmEngine {
         EngineFigures {
             unflushed_bytes: stack.unflushed_bytes() as u64,
             table_bytes: stack.tables.bytes(),
+            dead_bytes: self
+                .shared
+                .dead_bytes
+                .load(Ordering::Relaxed)
+                .min(stack.tables.bytes()),
             is_congested: self.is_congested(),
             ..self.shared.tree.figures()
         }

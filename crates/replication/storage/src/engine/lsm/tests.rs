@@ -1,6 +1,7 @@
 //! White-box tests of what the conformance suite cannot see: which thread waits for which, and the behaviour on a full
 //! disk.
 
+mod dead_data;
 mod reads;
 mod tombstone_ranges;
 
@@ -75,7 +76,7 @@ fn put_durably(engine: &mut LsmEngine, keys: std::ops::Range<u64>) {
     engine.durability().make_durable().unwrap();
 }
 
-fn wait_until(what: &str, is_so: impl Fn() -> bool) {
+fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     while !is_so() {
         assert!(Instant::now() < deadline, "{what}: not in {TIMEOUT:?}");
@@ -432,7 +433,7 @@ fn a_sample_tells_what_is_alive_although_values_differ_in_size() {
             }
         }
         let tables = Arc::clone(&shared.layers().tables);
-        let estimate = tables.alive_bytes().unwrap();
+        let estimate = tables.sample(|_| false).unwrap().alive_bytes;
         rewrite();
         let alive = engine.size_bytes();
         let story = format!(

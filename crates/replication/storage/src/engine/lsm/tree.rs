@@ -43,6 +43,7 @@ use self::file::TableFile;
 use self::reader::Reader;
 use self::run::Run;
 pub(super) use self::run::RunCursor;
+pub(super) use self::sample::Sample;
 use super::locks::{locked, read};
 use super::merge::{Cursor, Merge, ScanPlan};
 use super::pace::Pace;
@@ -128,9 +129,9 @@ impl Tables {
         self.readers().nth(nth).map(|table| table.preload()).is_some()
     }
 
-    /// Estimates the bytes that would remain after a full compaction.
-    pub(super) fn alive_bytes(&self) -> Result<u64, EngineError> {
-        sample::alive_bytes(&self.runs)
+    /// Estimates what would remain after a full compaction. `is_replaced` says whether a memtable has changed a row.
+    pub(super) fn sample(&self, is_replaced: impl Fn(&[u8]) -> bool) -> Result<Sample, EngineError> {
+        sample::take(&self.runs, is_replaced)
     }
 
     /// The files that are deleted when this version is dropped. `others` are all versions that remain.

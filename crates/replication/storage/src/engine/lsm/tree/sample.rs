@@ -17,14 +17,23 @@ const POINTS: u64 = 1024;
 /// A larger block must end with a value rather than a tombstone, so it need not be read.
 const DELETE_ENDS_MAX: u32 = 128 << 10;
 
-/// The bytes that would remain of these runs (newest first) after a full compaction.
-pub(super) fn alive_bytes(runs: &[Arc<Run>]) -> Result<u64, EngineError> {
+/// What a sample says about the tables.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::engine::lsm) struct Sample {
+    /// What would remain after a full compaction.
+    pub(in crate::engine::lsm) alive_bytes: u64,
+    /// The part of that which dies with the next flush.
+    pub(in crate::engine::lsm) replaced_bytes: u64,
+}
+
+/// Samples these runs, newest first.
+pub(super) fn take(runs: &[Arc<Run>], is_replaced: impl Fn(&[u8]) -> bool) -> Result<Sample, EngineError> {
     let size = |table: &Arc<Reader>| table.table().metadata.file_size;
     let bytes: u64 = runs.iter().flat_map(|run| &run.tables).map(size).sum();
     let distance = bytes.div_ceil(POINTS).max(1);
     let points_before = |offset: u64| (offset + distance / 2) / distance;
     let points = |start: u64, len: u64| points_before(start + len) - points_before(start);
-    let (mut start, mut met, mut alive) = (0, 0, 0);
+    let (mut start, mut met, mut alive, mut replaced) = (0, 0, 0, 0);
     for (nth, run) in runs.iter().enumerate() {
         for table in &run.tables {
             for part in (0..table.index.len()).filter(|_| points(start, size(table)) > 0) {
@@ -35,6 +44,7 @@ pub(super) fn alive_bytes(runs: &[Arc<Run>]) -> Result<u64, EngineError> {
                     met += points;
                     if points > 0 && ends_alive(&part, at, table, &runs[..nth])? {
                         alive += points;
+                        replaced += points * u64::from(is_replaced(part.last_keys.get(at)));
                     }
                 }
             }
@@ -42,7 +52,10 @@ pub(super) fn alive_bytes(runs: &[Arc<Run>]) -> Result<u64, EngineError> {
         }
     }
     // Points in indexes and filters do not count.
-    Ok((bytes * alive).checked_div(met).unwrap_or(bytes))
+    Ok(Sample {
+        alive_bytes: (bytes * alive).checked_div(met).unwrap_or(bytes),
+        replaced_bytes: (bytes * replaced).checked_div(met).unwrap_or(0),
+    })
 }
 
 /// Whether the last item of a block is a value that no newer run shadows.
