@@ -264,8 +264,9 @@ impl Runner for ScriptRunner {
             .node
             .as_ref()
             .and_then(|node| node.view.diagnosis.begin_function(call, node.wall_ms));
-        let caller = OnceCell::new();
+        let (caller, allows_oom) = (OnceCell::new(), Cell::new(false));
         let admit = |flags: Flags| {
+            allows_oom.set(flags.allows_oom);
             if call.mode == ScriptMode::Read && flags.has_shebang && !flags.no_writes {
                 return Err(b"ERR Can not execute a script with write flag using *_ro command.".to_vec());
             }
@@ -310,6 +311,9 @@ impl Runner for ScriptRunner {
                 self.interpreter.run(&script, &mut command)
             }
         };
+        if allows_oom.get() {
+            shard.allow_on_full_disk();
+        }
         let bytes = ran
             .as_ref()
             .map_or(0, |reply| shard.bytes() + reply.as_bytes().len());
@@ -368,6 +372,7 @@ mod tests {
         };
         let setting = scripts::Setting {
             counts: &RefCell::default(),
+            adds_data: &Default::default(),
             spaces: Space(1).into(),
             time: 1u64.into(),
             key_events: KeyEvents::default(),

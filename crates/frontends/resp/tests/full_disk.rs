@@ -13,7 +13,7 @@ fn frees(line: &str) -> bool {
         .map(|word| word.to_owned().into())
         .collect();
     correct(&mut words, CLUSTER_VERSION_MAX);
-    frees_space(&[words], 5_000)
+    frees_space(&[words])
 }
 
 /// These reach the shard under other names.
@@ -24,12 +24,13 @@ fn function_frees(subcommand: &str) -> bool {
     let ForwardBody::Write(Op::RunIn(sent)) = node.take().remove(0).body else {
         panic!("FUNCTION {subcommand} is a write")
     };
-    frees_space(&sent.run.commands, 5_000)
+    frees_space(&sent.run.commands)
 }
 
 #[test]
 fn what_redis_takes_without_memory_frees_space_or_is_known_to_write_rows() {
-    let write_rows = "getex hgetex hpersist move persist rename renamenx smove swapdb xautoclaim xcfgset xclaim xgroup|setid xnack xreadgroup";
+    let write_rows =
+        "move rename renamenx smove swapdb xautoclaim xcfgset xclaim xgroup|setid xnack xreadgroup";
     let (mut node, mut store) = (Harness::new(view(&[0]), 1), FakeStore::new(Vec::new()));
     let mut refused = Vec::new();
     let names = node.ask(&mut store, "COMMAND LIST");
@@ -62,16 +63,13 @@ fn what_redis_takes_without_memory_frees_space_or_is_known_to_write_rows() {
 }
 
 #[test]
-fn a_deadline_frees_space_if_it_has_passed() {
-    for (command, last) in [
-        ("expire k", 0),
-        ("pexpire k", 0),
-        ("expireat k", 5),
-        ("pexpireat k", 5_000),
-        ("getex k exat", 5),
-        ("getex k PXAT", 5_000),
+fn any_deadline_is_accepted() {
+    for line in [
+        "expire k 10",
+        "pexpireat k 99999999999999",
+        "getex k ex 10",
+        "hexpire k 10 fields 1 f",
     ] {
-        assert!(frees(&format!("{command} {last}")), "{command}");
-        assert!(!frees(&format!("{command} {}", last + 1)), "{command}");
+        assert!(frees(line), "{line}");
     }
 }

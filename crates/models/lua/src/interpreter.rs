@@ -192,6 +192,7 @@ impl Interpreter {
             let flags = Flags {
                 has_shebang: true,
                 no_writes: function.flags & LibraryFunction::NO_WRITES != 0,
+                allows_oom: function.flags & LibraryFunction::ALLOW_OOM != 0,
             };
             if let Err(text) = admit(flags) {
                 return Ok(convert::error_reply(&text));

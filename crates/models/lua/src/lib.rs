@@ -67,6 +67,8 @@ pub struct Flags {
     pub has_shebang: bool,
     /// Whether the script declares that it does not write.
     pub no_writes: bool,
+    /// Whether the script may add data when there is no space.
+    pub allows_oom: bool,
 }
 
 /// Why a script was aborted. A script cannot catch this.

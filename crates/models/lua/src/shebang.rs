@@ -3,12 +3,7 @@
 use crate::Flags;
 
 /// Flags that are accepted and ignored. They allow a script to run in states of Redis that Quorate does not have.
-const WITHOUT_EFFECT: [&[u8]; 4] = [
-    b"allow-oom",
-    b"allow-stale",
-    b"no-cluster",
-    b"allow-cross-slot-keys",
-];
+const WITHOUT_EFFECT: [&[u8]; 3] = [b"allow-stale", b"no-cluster", b"allow-cross-slot-keys"];
 
 /// The longest first line of a library.
 const LINE_BYTES_MAX: usize = 4096;
@@ -46,6 +41,7 @@ pub(crate) fn split(source: &[u8]) -> Result<(Flags, &[u8]), Vec<u8>> {
         for flag in list.split(|&byte| byte == b',').filter(|_| !list.is_empty()) {
             match flag {
                 b"no-writes" => flags.no_writes = true,
+                b"allow-oom" => flags.allows_oom = true,
                 _ if WITHOUT_EFFECT.contains(&flag) => {}
                 _ => return refuse("Unexpected flag in script shebang: ", flag),
             }

@@ -95,6 +95,7 @@ impl Subject {
         let call = call_with(&[]);
         let setting = Setting {
             counts: &Default::default(),
+            adds_data: &Default::default(),
             spaces: SPACES,
             time: 1u64.into(),
             key_events: KeyEvents::default(),

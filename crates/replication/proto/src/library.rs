@@ -34,6 +34,8 @@ impl LibraryFunction {
         "no-cluster",
         "allow-cross-slot-keys",
     ];
-    /// The only flag that has an effect.
+    /// The function does not write.
     pub const NO_WRITES: u8 = 1;
+    /// The function may add data to a full disk. The remaining flags have no effect.
+    pub const ALLOW_OOM: u8 = 2;
 }

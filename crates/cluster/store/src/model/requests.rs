@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use quorate_model_redis as kv;
 use quorate_proto::ordered::OrderedRead;
-use quorate_proto::{Command, Expiry, Feature, ForwardBody, Manage, Op, Query};
+use quorate_proto::{Command, Feature, ForwardBody, Manage, Op, Query};
 use quorate_request::{Address, KeySpace};
 use siphasher::sip::SipHasher13;
 
@@ -203,8 +203,9 @@ pub(crate) fn feature_of(body: &ForwardBody) -> Option<Feature> {
     }
 }
 
-/// Whether a full store accepts this write. After log GC, such writes leave the disk no fuller than it was.
-pub(crate) fn frees_space(op: &Op, wall_ms: u64) -> bool {
+/// Whether a full store accepts this write. After log GC, such writes leave the disk hardly fuller than it was.
+/// Scripts pass, and are checked again once they have run.
+pub(crate) fn frees_space(op: &Op) -> bool {
     match op {
         Op::Delete { .. }
         | Op::GetDelete { .. }
@@ -233,20 +234,16 @@ pub(crate) fn frees_space(op: &Op, wall_ms: u64) -> bool {
         // The shards that the transaction writes make their own check.
         Op::CrossShard(_) => true,
         Op::Each(pairs) => pairs.iter().all(|(_, value)| value.is_none()),
-        Op::Run(run) => kv::commands::frees_space(&run.commands, wall_ms),
-        Op::RunIn(run_in) => kv::commands::frees_space(&run_in.run.commands, wall_ms),
-        Op::Expire { expiry, .. } | Op::GetExpire { expiry: Some(expiry), .. } => match *expiry {
-            Expiry::In(ms) => ms <= 0,
-            Expiry::At(ms) => ms <= wall_ms.cast_signed(),
-        },
+        Op::Run(run) => kv::commands::frees_space(&run.commands),
+        Op::RunIn(run_in) => kv::commands::frees_space(&run_in.run.commands),
+        // A deadline is small, and frees space later.
+        Op::Expire { .. } | Op::GetExpire { .. } | Op::Persist { .. } => true,
         Op::Set { .. }
         | Op::Sets { .. }
         | Op::Append { .. }
         | Op::SetRange { .. }
         | Op::Increment { .. }
         | Op::IncrementFloat { .. }
-        | Op::GetExpire { .. }
-        | Op::Persist { .. }
         | Op::SetAllIfAbsent { .. }
         | Op::CompareAndSet { .. }
         | Op::ConversionProgress { .. }

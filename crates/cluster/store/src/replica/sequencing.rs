@@ -142,11 +142,7 @@ impl Replica {
             number,
             steady_ms,
             version: host.version.in_force(),
-            is_out_of_space: self.is_out_of_space(
-                host,
-                &Op::ConversionProgress { pass: 0, next: None },
-                times.wall_ms,
-            ),
+            is_out_of_space: self.lacks_space(host),
         };
         let (model, shard) = self.lend();
         for op in model.background_work(host, &shard, tick)? {

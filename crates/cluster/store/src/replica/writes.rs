@@ -65,9 +65,14 @@ impl Replica {
         session.outcome(get, space, &self.sessions, stamp_ms, write, op)
     }
 
-    /// H1: Whether a leader here must refuse `op`, because this store is full or there is no quorum without a full one.
-    pub(crate) fn is_out_of_space(&self, host: &Host, op: &Op, wall_ms: u64) -> bool {
-        if !host.health.may_lack_space() || model::frees_space(op, wall_ms) {
+    /// H1: Whether a leader here must refuse `op` for lack of space.
+    pub(crate) fn is_out_of_space(&self, host: &Host, op: &Op) -> bool {
+        self.lacks_space(host) && !model::frees_space(op)
+    }
+
+    /// Whether this store is full, or there is no quorum without a full one.
+    pub(crate) fn lacks_space(&self, host: &Host) -> bool {
+        if !host.health.may_lack_space() {
             return false;
         }
         let store_of = |id| self.descriptor.store_of(id);

@@ -130,7 +130,7 @@ impl Store {
         // It has an answer for each key, which only its entry looks up. A full disk must not refuse a retry, so then
         // it is left to the coordinator.
         let is_each = matches!(op, Op::Each(_));
-        if is_each && replica.is_out_of_space(host, &op, times.wall_ms) {
+        if is_each && replica.is_out_of_space(host, &op) {
             host.answer(write.waiter.retrying(write.request), Outcome::LeavesSlot);
             return Ok(());
         }
@@ -163,7 +163,7 @@ impl Store {
                 return Ok(());
             }
         }
-        if replica.is_out_of_space(host, &op, times.wall_ms) {
+        if replica.is_out_of_space(host, &op) {
             host.answer(write.waiter, Outcome::DiskFull);
             return Ok(());
         }

@@ -72,6 +72,7 @@ impl Store {
             .sequencer_mut()
             .expect("a sequencer has asked for the round");
         let (mut round, overlay) = sequencer.begin_round(&context, number, executor);
+        round.is_out_of_space = self.shards[at].lacks_space(&self.host);
         round.large_bytes = ENTRY_BYTES_PER_ROW.saturating_mul(self.host.options.work_rows_max as usize);
         self.host
             .out

@@ -17,6 +17,7 @@ mod deferred;
 mod epochs;
 mod fast_path;
 mod followers;
+mod full_disk;
 mod health;
 mod holds;
 mod jobs;

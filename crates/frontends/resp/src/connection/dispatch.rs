@@ -209,7 +209,7 @@ impl ClientSession {
         ctx: &mut ClientContext<'_>,
     ) -> Handled {
         self.statistics.begin(spec.counters(), spec.class());
-        self.expect_reply_of(spec, args, ctx.wall_ms);
+        self.expect_reply_of(spec, args);
         if spec.is_audited {
             self.audit(args);
         } else if self.audits.is_queued {

@@ -80,10 +80,11 @@ fn loading_tells_flags_and_errors() {
             .load(&digest(source.as_bytes()), source.as_bytes());
         loaded.map_err(|text| String::from_utf8(text).unwrap())
     };
-    let flags = |has_shebang, no_writes| {
+    let flags = |has_shebang, has_both| {
         Ok(Flags {
             has_shebang,
-            no_writes,
+            no_writes: has_both,
+            allows_oom: has_both,
         })
     };
     assert_eq!(load("error('not run')"), flags(false, false));

@@ -135,12 +135,13 @@ pub fn feature_of(run: &Run) -> Feature {
         .unwrap_or(Feature::DataTypes)
 }
 
-/// Whether these commands can only shrink the stored data, so that they are allowed on a full disk.
+/// Whether these commands add no data, so that they are allowed on a full disk. Scripts pass: they are judged by the
+/// commands that they call.
 #[must_use]
-pub fn frees_space(commands: &[Vec<Bytes>], wall_ms: u64) -> bool {
+pub fn frees_space(commands: &[Vec<Bytes>]) -> bool {
     commands.iter().all(|args| {
         let spec = args.first().and_then(|name| find(name));
-        spec.is_none_or(|spec| !spec.writes || spec.frees.holds(&Args(args), wall_ms))
+        spec.is_none_or(|spec| !spec.writes || spec.frees.holds(&Args(args)))
     })
 }
 

@@ -37,7 +37,7 @@ commands! {
     "expire" "key seconds:int [condition(NX | XX | GT | LT)@7.0.0]" {
         arity: -3, flags: "write fast", keys: &[key(1, "RW update")],
         route: Short(|args, now_ms| expire(args, Unit::EX, now_ms)),
-        frees: If(|args, now_ms| Unit::EX.has_passed(args, 2, now_ms)), order: Plain,
+        frees: Always, order: Plain,
         feature: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
 
@@ -45,7 +45,7 @@ commands! {
     "pexpire" "key milliseconds:int [condition(NX | XX | GT | LT)@7.0.0]" {
         arity: -3, flags: "write fast", keys: &[key(1, "RW update")],
         route: Short(|args, now_ms| expire(args, Unit::PX, now_ms)),
-        frees: If(|args, now_ms| Unit::PX.has_passed(args, 2, now_ms)), order: Plain,
+        frees: Always, order: Plain,
         feature: DataTypes, since: "2.6.0", complexity: "O(1)",
     }
 
@@ -53,7 +53,7 @@ commands! {
     "expireat" "key unix-time-seconds:time [condition(NX | XX | GT | LT)@7.0.0]" {
         arity: -3, flags: "write fast", keys: &[key(1, "RW update")],
         route: Short(|args, now_ms| expire(args, Unit::EXAT, now_ms)),
-        frees: If(|args, now_ms| Unit::EXAT.has_passed(args, 2, now_ms)), order: Plain,
+        frees: Always, order: Plain,
         feature: DataTypes, since: "1.2.0", complexity: "O(1)",
     }
 
@@ -61,13 +61,13 @@ commands! {
     "pexpireat" "key unix-time-milliseconds:time [condition(NX | XX | GT | LT)@7.0.0]" {
         arity: -3, flags: "write fast", keys: &[key(1, "RW update")],
         route: Short(|args, now_ms| expire(args, Unit::PXAT, now_ms)),
-        frees: If(|args, now_ms| Unit::PXAT.has_passed(args, 2, now_ms)), order: Plain,
+        frees: Always, order: Plain,
         feature: DataTypes, since: "2.6.0", complexity: "O(1)",
     }
 
     /// Remove the expiration from a key
     "persist" "key" {
-        arity: 2, flags: "write fast", keys: &[key(1, "RW update")], route: Short(persist), order: Plain,
+        arity: 2, flags: "write fast", keys: &[key(1, "RW update")], route: Short(persist), frees: Always, order: Plain,
         feature: DataTypes, since: "2.2.0", complexity: "O(1)",
     }
 

@@ -16,7 +16,7 @@ commands! {
 
     /// Run a script
     RUN_SCRIPT => refuse {
-        arity: -6, writes: true, feature: Queues, order: Announces,
+        arity: -6, writes: true, frees: Always, feature: Queues, order: Announces,
     }
 
     /// Begin a step of a gathered pipeline

@@ -27,7 +27,7 @@ commands! {
            EXAT unix-time-seconds:time@6.2.0 | PXAT unix-time-milliseconds:time@6.2.0 | KEEPTTL@6.0.0)]" => set {
         arity: -3, flags: "write denyoom",
         keys: &[key(1, "RW access update variable_flags").notes("RW and ACCESS due to the optional `GET` argument")],
-        route: Short(parse_set), returns_data: If(|args, _| has_get(args)), key_flags: Some(flags_of_set),
+        route: Short(parse_set), returns_data: If(has_get), key_flags: Some(flags_of_set),
         later_options: &[(NewerCommands, has_comparison)], order: Plain,
         feature: DataTypes, since: "1.0.0", complexity: "O(1)",
     }
@@ -72,7 +72,7 @@ commands! {
              PXAT unix-time-milliseconds:time | PERSIST)]" => get_expire {
         arity: -2, flags: "write fast",
         keys: &[key(1, "RW access update").notes("RW and UPDATE because it changes the TTL")],
-        route: Short(parse_get_expire), frees: If(expires_at_once), returns_data: Always, order: Plain,
+        route: Short(parse_get_expire), frees: Always, returns_data: Always, order: Plain,
         feature: DataTypes, since: "6.2.0", complexity: "O(1)",
     }
 
@@ -411,11 +411,6 @@ fn get_expire(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter)
     }
     keys.counts_lookups = matches!(request, Request::Read(_));
     short::run(keys, request, reply)
-}
-
-fn expires_at_once(args: &dyn Words, now_ms: u64) -> bool {
-    args.is(2, "exat") && Unit::EXAT.has_passed(args, 3, now_ms)
-        || args.is(2, "pxat") && Unit::PXAT.has_passed(args, 3, now_ms)
 }
 
 fn append(args: &dyn Words, _now_ms: u64) -> Parsed {

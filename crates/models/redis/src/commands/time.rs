@@ -65,12 +65,6 @@ impl Unit {
         let ms = at_ms.saturating_sub(if self.is_absolute { 0 } else { now_ms });
         if self.is_seconds { ms.div_ceil(1000) } else { ms }
     }
-
-    /// Whether an argument means a deadline that removes its key at once.
-    pub(super) fn has_passed(self, args: &dyn Words, at: usize, now_ms: u64) -> bool {
-        let now = if self.is_absolute { now_ms } else { 0 } / if self.is_seconds { 1000 } else { 1 };
-        args.int(at).is_ok_and(|number| number <= now.cast_signed())
-    }
 }
 
 fn invalid(args: &dyn Words) -> Failure {

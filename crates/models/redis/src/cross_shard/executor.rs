@@ -6,7 +6,7 @@
 //!
 //! Codes such as O4 name rules in `docs/internals/rules.md`.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::ops::Range;
@@ -355,9 +355,10 @@ impl Attempt {
         setting: Setting<'_>,
         runner: &mut dyn Runner,
     ) -> Option<Self> {
-        let (mut txn, counts) = (Txn::new(earlier), RefCell::default());
+        let (mut txn, counts, adds_data) = (Txn::new(earlier), RefCell::default(), Cell::new(false));
         let setting = Setting {
             counts: &counts,
+            adds_data: &adds_data,
             ..setting
         };
         view.omits_strings.set(transaction.omits_strings);
@@ -409,7 +410,7 @@ impl Attempt {
         let mut slots = BTreeSet::from_iter(rows.map(|(row, _)| slot_of_engine_key(row)));
         slots.extend(effects.answers.iter().map(|answer| answer.slot));
         slots.extend(&publishers);
-        let frees_space = transaction.frees_space(setting.time.now_ms());
+        let frees_space = transaction.frees_space() && !adds_data.get();
         let attempt = Self {
             ran: Ran {
                 effects,

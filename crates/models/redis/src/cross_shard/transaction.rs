@@ -128,10 +128,10 @@ impl Transaction {
         run.commands.iter().find_map(|args| ScriptCall::of(args))
     }
 
-    /// Whether a store with a full disk accepts the transaction (H1).
-    pub(super) fn frees_space(&self, wall_ms: u64) -> bool {
+    /// Whether a store with a full disk accepts the transaction, provided that its scripts add no data (H1).
+    pub(super) fn frees_space(&self) -> bool {
         match &self.work {
-            Work::Run { run, .. } => self.writes.is_empty() || commands::frees_space(&run.commands, wall_ms),
+            Work::Run { run, .. } => self.writes.is_empty() || commands::frees_space(&run.commands),
             Work::Each(pairs) => pairs.iter().all(|(_, value)| value.is_none()),
             Work::Settle { .. } | Work::Moment { .. } => true,
         }

@@ -279,6 +279,7 @@ fn step<T>(
         is_too_much: false,
         failure: None,
         has_left: false,
+        adds_data: false,
         missed: MissedCommands::default(),
         reading: place.reading,
     };
@@ -296,6 +297,7 @@ fn step<T>(
     }
     if done.is_ok() {
         *setting.counts.borrow_mut() += shard.keys.counts;
+        setting.adds_data.set(setting.adds_data.get() || shard.adds_data);
         publications.append(&mut shard.keys.publications);
         for (row, value) in scratch.into_batch().changes {
             txn.change(row, value);

@@ -1,6 +1,6 @@
 //! What a running script sees of its shard, and what the shard needs of an interpreter.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 
 use bytes::Bytes;
 use quorate_proto::{KeyEvents, Library, Publication, Reply, ReplyWriter};
@@ -71,6 +71,8 @@ pub struct Setting<'a> {
     pub receivers: Receivers<'a>,
     /// Collects the hits, misses and expired keys of the commands.
     pub counts: &'a RefCell<KeyCounts>,
+    /// Is set when a command runs that a full disk refuses, unless its script is aborted or has the flag `allow-oom`.
+    pub adds_data: &'a Cell<bool>,
 }
 
 /// The shard as one script sees it.
@@ -86,6 +88,7 @@ pub struct Shard<'t, 'v> {
     pub(super) is_too_much: bool,
     pub(super) failure: Option<EngineError>,
     pub(super) has_left: bool,
+    pub(super) adds_data: bool,
     pub(super) missed: MissedCommands,
     pub(super) reading: Option<&'t Reading>,
 }
@@ -153,6 +156,7 @@ impl Shard<'_, '_> {
         {
             return Some(Reply::of(|reply| reply.error(READ_ONLY.as_bytes())));
         }
+        self.adds_data = self.adds_data || !commands::frees_space(std::slice::from_ref(&args));
         commands::count_receivers(&mut args, self.setting.receivers);
         let (mut reply, before) = (ReplyWriter::default(), self.keys.publications.len());
         let done = self.missed.run(&mut self.keys, &args, &mut reply);
@@ -168,6 +172,11 @@ impl Shard<'_, '_> {
                 .size_limit
                 .may_go_on(self.keys.txn, self.published_bytes, self.keys.upkeep_left);
         (self.failure.is_none() && !self.is_too_much).then(|| reply.finish())
+    }
+
+    /// Makes a full disk accept what the script has written. Call it after a script with the flag `allow-oom`.
+    pub fn allow_on_full_disk(&mut self) {
+        self.adds_data = false;
     }
 
     /// Records that the script reads a key, so that the client's node can track it for client-side caching.

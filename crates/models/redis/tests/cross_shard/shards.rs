@@ -99,6 +99,7 @@ impl Runner for Scripts {
 fn with_setting<T>(spaces: Spaces, now_ms: u64, work: impl FnOnce(Setting<'_>) -> T) -> T {
     work(Setting {
         counts: &Default::default(),
+        adds_data: &Default::default(),
         spaces,
         time: EntryTime {
             shard_ms: now_ms,

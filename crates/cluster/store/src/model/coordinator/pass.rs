@@ -49,6 +49,7 @@ impl Pass {
             cluster_version: self.cluster_version,
             receivers: &|channel, is_sharded| self.audience.receivers(channel, is_sharded),
             counts: &RefCell::default(),
+            adds_data: &Default::default(),
         };
         let missed = executor.pass(&self.transactions, setting, &self.signals, runner);
         let panics = std::mem::take(&mut executor.panics);

@@ -16,7 +16,7 @@ use quorate_model_common::sessions::OpenSession;
 use quorate_model_common::{Spaces, Txn, panics};
 use quorate_model_redis::scripts::{self, FreeSlots, Runner, Setting};
 use quorate_model_redis::{self as kv, EntryTime, Generations, KeyCounts};
-use quorate_proto::{Answer, Command, KeyEvents, Op, Ran, SessionTotals, SessionWrite};
+use quorate_proto::{Answer, Command, KeyEvents, Op, Outcome, Ran, SessionTotals, SessionWrite};
 use quorate_raft::{Entry, Index};
 use quorate_storage::ShardId;
 use quorate_storage::engine::{EngineError, Snapshot};
@@ -49,6 +49,8 @@ pub(crate) struct Round {
     pub(super) writes: Vec<(Op, Option<SessionWrite>)>,
     /// Smaller effects are left to the reactor to encode.
     pub(crate) large_bytes: usize,
+    /// Whether the shard refuses scripts that add data (H1).
+    pub(crate) is_out_of_space: bool,
     pub(crate) is_killed: Arc<AtomicBool>,
 }
 
@@ -66,8 +68,8 @@ pub(crate) struct Rounded {
     pub(super) written: Option<(Vec<Change>, SessionTotals)>,
     /// The encoded entry for the last of these writes, if it is large.
     pub(super) last: Option<Encoded>,
-    /// Whether the next write has a script that leaves its slot, and so needs the coordinator.
-    pub(super) next_leaves: bool,
+    /// The outcome of the next write, if it has a script that needs the coordinator, or adds data to a full disk.
+    pub(super) refusal: Option<Outcome>,
     pub(crate) counts: KeyCounts,
     /// Set if the last of the writes has panicked. Its effects are an error reply.
     pub(crate) panic: Option<EngineError>,
@@ -77,7 +79,7 @@ impl Round {
     /// Runs at least the first write, and others as long as there is time. Runs none if `overlay` cannot be advanced to the
     /// end of the log.
     pub(crate) fn run(self, mut overlay: Overlay, runner: &mut dyn Runner) -> Rounded {
-        let (counts, mut next_leaves, mut panic, mut written) = (RefCell::default(), false, None, None);
+        let (counts, mut refusal, mut panic, mut written) = (RefCell::default(), None, None, None);
         let mut effects = self.advance(&mut overlay).and_then(|has_all| {
             if !has_all {
                 return Ok(Vec::new());
@@ -87,7 +89,7 @@ impl Round {
             let mut txn = Txn::new(&view);
             runner.start_clock();
             let state = (&mut txn, &mut totals);
-            let effects = self.effects(state, runner, &counts, &mut next_leaves, &mut panic)?;
+            let effects = self.effects(state, runner, &counts, &mut refusal, &mut panic)?;
             if panic.is_none() && txn.bytes() <= 2 * CHANGED_BYTES_MAX {
                 written = Some((txn.into_batch().changes, totals));
             }
@@ -104,7 +106,7 @@ impl Round {
             effects,
             written,
             last,
-            next_leaves,
+            refusal,
             counts: counts.take(),
             panic,
         }
@@ -147,7 +149,7 @@ impl Round {
         (txn, totals): (&mut Txn<'_>, &mut SessionTotals),
         runner: &mut dyn Runner,
         counts: &RefCell<KeyCounts>,
-        next_leaves: &mut bool,
+        refusal: &mut Option<Outcome>,
         panic: &mut Option<EngineError>,
     ) -> Result<Vec<Option<Ran>>, EngineError> {
         let setting = Setting {
@@ -157,6 +159,7 @@ impl Round {
             cluster_version: self.cluster_version,
             receivers: &|channel, is_sharded| self.audience.receivers(channel, is_sharded),
             counts,
+            adds_data: &Default::default(),
         };
         let (space, mut sessions) = (self.spaces.sessions, BTreeMap::new());
         let (mut effects, mut sent_bytes) = (Vec::new(), 0);
@@ -189,7 +192,12 @@ impl Round {
             let (ran, answer) = match panics::contain(|| self.run_write(txn, setting, (op, slot), runner)) {
                 Ok(Some(done)) => done,
                 Ok(None) => {
-                    *next_leaves = true;
+                    let is_full = self.is_out_of_space && setting.adds_data.get();
+                    *refusal = Some(if is_full {
+                        Outcome::DiskFull
+                    } else {
+                        Outcome::LeavesSlot
+                    });
                     break;
                 }
                 // O4: `txn` may contain part of the failed write, so the later writes wait for the next round.
@@ -221,7 +229,7 @@ impl Round {
         Ok(effects)
     }
 
-    /// Applies a write to `txn`. Returns its effects if it has a script, and its answer; `None` if it needs the coordinator.
+    /// Applies a write to `txn`. Returns its effects if it has a script, and its answer; `None` if it is refused.
     fn run_write(
         &self,
         txn: &mut Txn<'_>,
@@ -237,6 +245,9 @@ impl Round {
         let Some(ran) = scripts::run(txn, setting, (database, slot, &self.free_slots), run, runner)? else {
             return Ok(None);
         };
+        if self.is_out_of_space && setting.adds_data.get() {
+            return Ok(None);
+        }
         let answer = scripts::apply(txn, self.spaces, &ran)?;
         Ok(Some((Some(ran), answer)))
     }

@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering;
 
 use quorate_model_redis as kv;
 use quorate_model_redis::scripts::scripted;
-use quorate_proto::{Answer, Op, Outcome, SessionTotals};
+use quorate_proto::{Answer, Op, SessionTotals};
 use quorate_raft::Index;
 use quorate_storage::engine::EngineError;
 
@@ -178,6 +178,7 @@ impl Sequencer {
             writes: resolved,
             is_killed: Arc::default(),
             large_bytes: usize::MAX,
+            is_out_of_space: false,
         };
         self.queue.running = Some(Running {
             number: round.number,
@@ -232,10 +233,10 @@ impl Sequencer {
             proposals.writes.push(queued);
         }
         if is_valid
-            && rounded.next_leaves
+            && let Some(refusal) = rounded.refusal
             && let Some(left) = writes.next()
         {
-            self.output.answers.push((left.write.waiter, Outcome::LeavesSlot));
+            self.output.answers.push((left.write.waiter, refusal));
         }
         writes
             .rev()

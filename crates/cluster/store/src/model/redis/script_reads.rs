@@ -102,6 +102,7 @@ impl ScriptRead {
             cluster_version: self.cluster_version,
             receivers: &|channel, is_sharded| self.audience.receivers(channel, is_sharded),
             counts: &counts,
+            adds_data: &Default::default(),
         };
         let scope = (self.database, self.slot, &self.free_slots);
         let read = panics::contain(|| scripts::read(&*self.view, setting, scope, &self.run, runner));

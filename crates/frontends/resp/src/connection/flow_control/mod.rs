@@ -265,8 +265,8 @@ impl ClientSession {
     }
 
     /// Raises the expected size of a reply if this command is a write that may reply with stored data.
-    pub(crate) fn expect_reply_of(&mut self, spec: &Spec, args: &Args, wall_ms: u64) {
-        if spec.returns_data.holds(args, wall_ms) {
+    pub(crate) fn expect_reply_of(&mut self, spec: &Spec, args: &Args) {
+        if spec.returns_data.holds(args) {
             self.flow.reply_bytes = self.flow.reply_bytes.max(WRITE_REPLY_BYTES_MIN);
         }
     }

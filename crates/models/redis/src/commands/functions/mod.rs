@@ -23,7 +23,7 @@ commands! {
 
     /// Run a function
     RUN_FUNCTION => refuse {
-        arity: -7, writes: true, order: Announces,
+        arity: -7, writes: true, frees: Always, order: Announces,
     }
 
     /// Get the libraries of functions

@@ -23,28 +23,28 @@ commands! {
     "hexpire" "key seconds:int [condition(NX | XX | GT | LT)] \
                FIELDS fields(numfields:int field...)" => expire {
         arity: -6, flags: "write fast", keys: &[key(1, "RW update")],
-        frees: If(|args, now_ms| Unit::EX.has_passed(args, 2, now_ms)), order: Plain,
+        frees: Always, order: Plain,
     }
 
     /// Set the time to live of hash fields in milliseconds
     "hpexpire" "key milliseconds:int [condition(NX | XX | GT | LT)] \
                 FIELDS fields(numfields:int field...)" => expire {
         arity: -6, flags: "write fast", keys: &[key(1, "RW update")],
-        frees: If(|args, now_ms| Unit::PX.has_passed(args, 2, now_ms)), order: Plain,
+        frees: Always, order: Plain,
     }
 
     /// Set the deadline of hash fields as a Unix time in seconds
     "hexpireat" "key unix-time-seconds:time [condition(NX | XX | GT | LT)] \
                  FIELDS fields(numfields:int field...)" => expire {
         arity: -6, flags: "write fast", keys: &[key(1, "RW update")],
-        frees: If(|args, now_ms| Unit::EXAT.has_passed(args, 2, now_ms)), order: Plain,
+        frees: Always, order: Plain,
     }
 
     /// Set the deadline of hash fields as a Unix time in milliseconds
     "hpexpireat" "key unix-time-milliseconds:time [condition(NX | XX | GT | LT)] \
                   FIELDS fields(numfields:int field...)" => expire {
         arity: -6, flags: "write fast", keys: &[key(1, "RW update")],
-        frees: If(|args, now_ms| Unit::PXAT.has_passed(args, 2, now_ms)), order: Plain,
+        frees: Always, order: Plain,
     }
 
     /// Get the time to live of hash fields in seconds
@@ -69,13 +69,13 @@ commands! {
 
     /// Remove the deadline from hash fields
     "hpersist" "key FIELDS fields(numfields:int field...)" => persist {
-        arity: -5, flags: "write fast", keys: &[key(1, "RW update")], order: Plain,
+        arity: -5, flags: "write fast", keys: &[key(1, "RW update")], frees: Always, order: Plain,
     }
 
     /// Get the values of hash fields, and set or remove their deadline
     "hgetex" "key [expiration(EX seconds:int | PX milliseconds:int | EXAT unix-time-seconds:time | \
               PXAT unix-time-milliseconds:time | PERSIST)] FIELDS fields(numfields:int field...)" => get {
-        arity: -5, flags: "write fast", returns_data: Always, since: "8.0.0",
+        arity: -5, flags: "write fast", frees: Always, returns_data: Always, since: "8.0.0",
         keys: &[key(1, "RW access update").notes("RW and UPDATE because it changes the TTL")], order: Plain,
     }
 

@@ -146,7 +146,7 @@ pub struct Spec {
     pub corrections: &'static [Feature],
     /// Whether it goes through the log. For a command on keys that follows from the flag `write`.
     pub writes: bool,
-    /// When the command can only shrink the stored data, so that it is allowed on a full disk.
+    /// When the command adds no data, so that it is allowed on a full disk.
     pub frees: When,
     /// Which keys a request may use, if it can be more than those that it names.
     pub reach: Option<fn(&[Bytes]) -> Reach>,
@@ -209,19 +209,19 @@ pub enum When {
     Never,
     /// Always true.
     Always,
-    /// Decided by the arguments and the wall clock in milliseconds.
-    If(fn(&dyn Words, u64) -> bool),
+    /// Decided by the arguments.
+    If(fn(&dyn Words) -> bool),
 }
 
 impl When {
     /// Whether the condition holds for this request.
     #[inline]
     #[must_use]
-    pub fn holds(self, args: &dyn Words, now_ms: u64) -> bool {
+    pub fn holds(self, args: &dyn Words) -> bool {
         match self {
             Self::Never => false,
             Self::Always => true,
-            Self::If(holds) => holds(args, now_ms),
+            Self::If(holds) => holds(args),
         }
     }
 }

@@ -13,7 +13,7 @@ commands! {
 
     /// A container for consumer groups commands
     "xgroup" => run {
-        arity: -2, acl: "", writes: true, frees: If(|args, _| args.is(1, "destroy") || args.is(1, "delconsumer")),
+        arity: -2, acl: "", writes: true, frees: If(|args| args.is(1, "destroy") || args.is(1, "delconsumer")),
         order: Announces,
         corrections: &[Redis8Behavior],
         feature: Queues, since: "5.0.0", complexity: "Depends on subcommand.",
