@@ -56,10 +56,12 @@ pub(crate) struct NothingDue {
 }
 
 impl NothingDue {
+    pub(crate) fn is_valid_in(&self, term: Term, space: Space) -> bool {
+        (self.term, self.space) == (term, space)
+    }
+
     /// Whether `known` says that nothing is due at `until_ms`.
     pub(crate) fn is_covered_by(&self, known: Option<Self>) -> bool {
-        known.is_some_and(|known| {
-            (known.term, known.space) == (self.term, self.space) && self.until_ms < known.until_ms
-        })
+        known.is_some_and(|known| known.is_valid_in(self.term, self.space) && self.until_ms < known.until_ms)
     }
 }

@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use quorate_model_redis::{
-    EntryTime, Generations, KeyEvents, Keys, Space, SweepCursor, Txn, apply_to, database_sweep, due,
-    removal_of,
+    EntryTime, Generations, KeyEvents, Keys, Space, SweepCursor, SweepQuota, Txn, apply_to, database_sweeps,
+    due, removal_of,
 };
 use quorate_proto::{Op, Publication, Run, RunIn, SetExpiry};
 use quorate_storage::engine::{Engine as _, ModelDisk, ModelEngine, View as _};
@@ -144,9 +144,15 @@ fn a_key_expires_in_the_database_that_has_it_then() {
     );
     assert_eq!(shard.apply(50, &removal_of(2, "read".into())), ["2 expired read"]);
     let (deadlines, marks) = (&mut SweepCursor::default(), &mut SweepCursor::default());
-    let sweep = database_sweep(&shard.0[0].0, SPACE, 50, deadlines, marks).unwrap();
+    let quota = SweepQuota {
+        keys: 256,
+        marks: 8,
+        rows: 0,
+        rows_per_mark: 0,
+    };
+    let sweeps = database_sweeps(&shard.0[0].0, SPACE, 50, [deadlines, marks], quota).unwrap();
     assert_eq!(
-        shard.apply(50, &sweep.unwrap()),
+        shard.apply(50, &sweeps.ops[0]),
         ["2 expired a", "15 expired swapped"]
     );
 }

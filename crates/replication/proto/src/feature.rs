@@ -101,8 +101,6 @@ pub enum Feature {
     FetchesAtShards,
     /// Shards keep their logs for an archive, and hand them out.
     Archives,
-    /// Expired keys and deleted collections are removed as fast as their backlog demands.
-    SweepsByBacklog,
     /// Stores report how fast their disks are, and the controller compares them.
     DiskHealth,
 }
@@ -152,7 +150,7 @@ impl Feature {
             | Feature::OneShardCommands
             | Feature::ReadOnlyScripts
             | Feature::FetchesAtShards => 14,
-            Feature::Archives | Feature::SweepsByBacklog | Feature::DiskHealth => 15,
+            Feature::Archives | Feature::DiskHealth => 15,
         }
     }
 }

@@ -169,7 +169,7 @@ wire! {
         /// Runs Redis commands on keys of database 0. This is how most commands are logged. Answers with their replies.
         Run(Box<Run>) = TAG_RUN,
         /// Garbage collection: the leader removes some elements of a large collection that was deleted. Answers how
-        /// many.
+        /// many, counting large ones several times.
         SweepElements {
             /// The slot of its key.
             slot: u16,
@@ -181,7 +181,7 @@ wire! {
         /// Removes every key of the databases 1 to 15. Answers Ok.
         FlushDatabases = TAG_FLUSH_DATABASES,
         /// Expiry and garbage collection for the databases 1 to 15: the leader removes some expired keys, and some rows
-        /// of deleted data. Answers how many.
+        /// of deleted data. Answers how many, counting large rows several times.
         SweepDatabases {
             /// Deadlines up to this time have passed.
             until_ms: u64,

@@ -16,7 +16,7 @@ use quorate_proto::{
 };
 use quorate_storage::engine::EngineError;
 
-use super::context::{Applying, Changes, Context, ShardState, Tick};
+use super::context::{Applying, Context, ShardState, Tick};
 use super::coordinator::decisions;
 use super::following::reading_as_follower;
 use super::notes::{Lookups, Note};
@@ -245,9 +245,7 @@ impl Model {
         has_flushed: bool,
     ) -> Result<(), EngineError> {
         match (self.keys_mut(), written) {
-            (Some(keys), Written::Rows(rows)) => {
-                keys.note_changes(descriptor, &Changes::new(rows, has_flushed))
-            }
+            (Some(keys), Written::Rows(rows)) => keys.note_rows(descriptor, rows, has_flushed),
             (Some(keys), Written::ByJob(summary)) => keys.note_summary(descriptor, summary, has_flushed),
             (None, _) => Ok(()),
         }
@@ -340,6 +338,30 @@ impl Model {
     ) -> Result<Vec<Op>, EngineError> {
         self.keys_mut()
             .map_or(Ok(Vec::new()), |keys| keys.sweeps(searcher, shard, tick))
+    }
+
+    /// Whether [`Model::further_sweeps`] may have something once more entries are applied.
+    #[inline]
+    pub(crate) fn has_sweep_backlog(&self) -> bool {
+        self.keys().is_some_and(Redis::has_sweep_backlog)
+    }
+
+    /// For how many ticks the leader has had garbage left to remove.
+    pub(crate) fn sweep_backlog_ticks(&self) -> u64 {
+        self.keys().map_or(0, Redis::sweep_backlog_ticks)
+    }
+
+    /// Like [`Model::background_work`], between two ticks. `version` is that of the cluster.
+    pub(crate) fn further_sweeps(
+        &mut self,
+        searcher: &mut impl Searcher,
+        shard: &ShardState<'_>,
+        wall_ms: u64,
+        version: u16,
+    ) -> Result<Vec<Op>, EngineError> {
+        self.keys_mut().map_or(Ok(Vec::new()), |keys| {
+            keys.further_sweeps(searcher, shard, wall_ms, version)
+        })
     }
 
     /// Whether the model can do without ticks, so that its shard may hibernate (Z1).

@@ -9,12 +9,12 @@ use quorate_proto::{Decide, EntryMark, Feature, Publication};
 use quorate_raft::Term;
 use quorate_storage::engine::{EngineError, View};
 
+use super::redis::pace::Swept;
+
 pub(crate) enum Note {
     /// Background work of this kind is applied, and the leader may propose more.
     ExpiredSessions,
-    SweptKeys,
-    SweptElements,
-    SweptDatabases,
+    Swept(Swept),
     /// The write that this random seed identifies has its answer. Its client may have been blocked.
     Answered(u64),
     /// The command's rows need a newer cluster version than its entry shows.

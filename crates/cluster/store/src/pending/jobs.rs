@@ -52,6 +52,8 @@ pub(crate) enum Wake {
     Snapshot(ShardId, ReplicaId),
     /// The shard's replica gets a turn.
     Replica(ShardId),
+    /// The shard's leader can propose the sweeps that the job has found.
+    Sweeps(ShardId),
 }
 
 /// Puts a result where its [`Awaited`] finds it.

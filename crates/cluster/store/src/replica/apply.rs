@@ -193,7 +193,9 @@ impl Replica {
                 .map_or(Term(0), |newest| newest.entry.1);
         }
         for note in std::mem::take(&mut run.notes) {
-            self.session_expiry.is_under_way &= !matches!(note, Note::ExpiredSessions);
+            if matches!(note, Note::ExpiredSessions) {
+                self.session_expiry.unapplied = self.session_expiry.unapplied.saturating_sub(1);
+            }
             if let Note::Needs(feature) = &note {
                 batch.version = batch.version.max(feature.since());
             }

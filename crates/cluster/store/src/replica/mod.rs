@@ -108,12 +108,14 @@ struct Writes {
 /// The leader's state for expiring exactly-once sessions (S3).
 #[derive(Default)]
 struct SessionExpiry {
-    /// Whether an `ExpireSessions` entry is proposed and not yet applied.
-    is_under_way: bool,
+    /// How many `ExpireSessions` entries are proposed and not yet applied.
+    unapplied: usize,
+    /// How often the number of such entries per tick has doubled, because the table stayed too large.
+    doublings: u32,
     none_due: Option<NothingDue>,
-    /// The search for expired sessions. Yields the applied index, when the oldest session expires, and the sessions to
-    /// remove.
-    search: Search<(Index, u64, Vec<u128>)>,
+    /// The search for expired sessions. Yields the applied index, when the oldest session expires, the sessions to
+    /// remove, and whether the table is within its limits without them.
+    search: Search<(Index, u64, Vec<u128>, bool)>,
     /// The applied index of the last search that found nothing, and when the oldest session expires.
     first_end: Option<(Index, u64)>,
 }
@@ -445,7 +447,7 @@ impl Replica {
     /// Forgets which background writes are in flight, because they may never be applied. They will be found and
     /// proposed again.
     pub(crate) fn reset_background_writes(&mut self) {
-        self.session_expiry.is_under_way = false;
+        self.session_expiry.unapplied = 0;
         self.session_expiry.search = Search::default();
         self.model.proposals_failed();
     }

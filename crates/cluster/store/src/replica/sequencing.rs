@@ -151,6 +151,20 @@ impl Replica {
         Ok(())
     }
 
+    /// Proposes the sweeps that are not to wait for the next tick, if this replica leads (T8).
+    #[cold]
+    pub(crate) fn continue_sweeps(&mut self, host: &mut Host, times: Times) -> Result<(), EngineError> {
+        if !self.serves() || self.raft.transferring_to().is_some() {
+            return Ok(());
+        }
+        let version = host.version.in_force();
+        let (model, shard) = self.lend();
+        for op in model.further_sweeps(host, &shard, times.wall_ms, version)? {
+            self.take_background_write(host, times, op);
+        }
+        Ok(())
+    }
+
     /// The interruption for requests that need the leader, with the store that leads if it is another one.
     pub(crate) fn not_leader(&self) -> Interruption {
         Interruption::LostLeadership(self.leader_store().filter(|_| !self.is_leader()))

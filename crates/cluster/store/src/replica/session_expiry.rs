@@ -17,6 +17,9 @@ use crate::time::{NothingDue, Times};
 /// Sessions, and roughly the answers, that one entry removes (S3).
 const EXPIRED_SESSIONS_MAX: usize = 1024;
 const EXPIRED_ANSWERS_MAX: usize = 2 * HELD_MAX;
+/// While the table stays too large, each tick proposes twice as many entries as the last. This many doublings exceed
+/// what clients can write to a shard in a tick.
+const DOUBLINGS_MAX: u32 = 7;
 /// The longest pause between searches for expired sessions. A client chooses its session's opening time, so a new
 /// session may be older than all others.
 const SEARCH_AFTER_MS: u64 = 10_000;
@@ -44,7 +47,7 @@ impl Replica {
         let totals = &self.sessions;
         if totals.sessions == 0
             || !self.serves()
-            || self.session_expiry.is_under_way
+            || self.session_expiry.unapplied > 0
             || self.raft.transferring_to().is_some()
         {
             return Ok(());
@@ -67,6 +70,8 @@ impl Replica {
             return Ok(());
         }
         let (index, ttl_ms) = (self.applied.index, host.options.session_ttl_ms);
+        let entries = 1 << self.session_expiry.doublings;
+        let (sessions_max, answers_max) = (entries * EXPIRED_SESSIONS_MAX, entries * EXPIRED_ANSWERS_MAX);
         let found = self.session_expiry.search.run(host, move |rows| {
             // Usually it is enough to look at the oldest session.
             let first = sessions::oldest(rows, space, 1, 1)?
@@ -75,7 +80,7 @@ impl Replica {
             let last_ms = first.map_or(now_ms, opened_ms).saturating_add(ttl_ms);
             let (mut clients, mut freed) = (Vec::new(), 0);
             if !has_room || first.is_some_and(is_old) {
-                for oldest in sessions::oldest(rows, space, EXPIRED_SESSIONS_MAX, EXPIRED_ANSWERS_MAX)? {
+                for oldest in sessions::oldest(rows, space, sessions_max, answers_max)? {
                     if clients.len() >= too_many && freed >= too_large && !is_old(oldest.client) {
                         break;
                     }
@@ -83,18 +88,28 @@ impl Replica {
                     clients.push(oldest.client);
                 }
             }
-            Ok((index, last_ms.saturating_add(1), clients))
+            let is_enough = clients.len() >= too_many && freed >= too_large;
+            Ok((index, last_ms.saturating_add(1), clients, is_enough))
         })?;
         match found {
             None => {}
-            Some((index, end_ms, clients)) if clients.is_empty() => {
+            Some((index, end_ms, clients, _)) if clients.is_empty() => {
                 let until_ms = end_ms.min(now_ms.saturating_add(SEARCH_AFTER_MS));
                 self.session_expiry.none_due = Some(NothingDue { until_ms, ..now });
                 self.session_expiry.first_end = Some((index, end_ms));
             }
-            Some((.., clients)) => {
-                self.session_expiry.is_under_way = true;
-                self.take_background_write(host, times, Op::ExpireSessions { clients });
+            Some((.., clients, is_enough)) => {
+                let doublings = &mut self.session_expiry.doublings;
+                *doublings = if is_enough {
+                    doublings.saturating_sub(1)
+                } else {
+                    DOUBLINGS_MAX.min(*doublings + 1)
+                };
+                for clients in clients.chunks(clients.len().div_ceil(entries)) {
+                    self.session_expiry.unapplied += 1;
+                    let clients = clients.to_vec();
+                    self.take_background_write(host, times, Op::ExpireSessions { clients });
+                }
             }
         }
         Ok(())

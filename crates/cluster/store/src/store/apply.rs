@@ -258,6 +258,9 @@ impl Store {
         if replica.needs_turn() || replica.may_release() || replica.has_blocked() {
             replica.mark_dirty(&mut self.host);
         }
+        if replica.model.has_sweep_backlog() {
+            replica.continue_sweeps(&mut self.host, times)?;
+        }
         self.serve_applied(times, at)
     }
 

@@ -20,6 +20,11 @@ impl Store {
                 let (mut parts, queue, _) = self.parts();
                 queue.job_ended(&mut parts, times, place, kind)?;
             }
+            Wake::Sweeps(shard) => {
+                if let Some(at) = self.shards.find(shard) {
+                    self.shards[at].continue_sweeps(&mut self.host, times)?;
+                }
+            }
             Wake::Replica(shard) => {
                 if let Some(at) = self.shards.find(shard) {
                     self.shards[at].mark_dirty(&mut self.host);

@@ -80,6 +80,8 @@ pub struct ReplicaStatus {
     pub catching_up: bool,
     /// For how long a cross-shard transaction has locked slots here, rounded down to ticks; 0 if none has.
     pub held_ms: u64,
+    /// For how long the leader has had expired or deleted data left to remove, in whole ticks; 0 at a follower.
+    pub sweep_backlog_ms: u64,
 }
 
 fn stores_of(membership: &Membership) -> Vec<StoreId> {
@@ -166,6 +168,7 @@ impl Store {
                     asleep: replica.is_asleep(),
                     catching_up: self.is_catching_up(replica),
                     held_ms: self.held_ms(replica),
+                    sweep_backlog_ms: replica.model.sweep_backlog_ticks() * self.host.options.tick_us / 1000,
                 }
             })
             .collect()

@@ -6,6 +6,7 @@
 mod applies;
 mod archives;
 mod arrival_order;
+mod backlog;
 mod backups;
 mod clocks;
 mod cluster;

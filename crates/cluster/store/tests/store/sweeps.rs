@@ -127,12 +127,13 @@ fn the_next_leader_goes_on_with_the_sweep_of_a_collection() {
             let outcome = cluster.forward(other, leader, run_in(database, &line), |_| {});
             assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
         }
-        cluster.tick(2);
+        // A second tick would finish the sweep.
+        cluster.tick(1);
     }
     let held = |cluster: &Cluster, node: usize| {
         [b"e", b"E", b"g", b"G"].map(|kind| cluster.nodes[node].keys(kind).len())
     };
-    let midway = held(&cluster, other);
+    let midway = held(&cluster, leader);
     assert!(
         midway[..2].iter().all(|rows| (201..10_200).contains(rows)),
         "neither waits for the other: {midway:?}"

@@ -11,12 +11,6 @@ use quorate_storage::engine::{EngineError, Pair, View};
 
 use crate::layout::{self, unsharded};
 
-/// The most keys that are remembered.
-const KNOWN_MAX: usize = 256;
-/// How many garbage markers are swept at a time, and how many times that number doubles while more are waiting.
-const MARKS_SWEPT: usize = 8;
-const DOUBLINGS_MAX: u32 = 3;
-
 /// How far a range has been read. It exists only in the leader's memory, and is not replicated.
 #[derive(Debug, Default)]
 pub struct SweepCursor {
@@ -25,11 +19,13 @@ pub struct SweepCursor {
     unread: Vec<u8>,
     /// The keys of all rows before `unread`.
     known: BTreeSet<Bytes>,
-    /// How many times the number of markers per search has been doubled.
-    doublings: u32,
 }
 
 impl SweepCursor {
+    /// The most keys that are remembered. Of a batch that inserts more into its range, a cursor needs to see only the
+    /// least ones, up to one more than this.
+    pub const KNOWN_MAX: usize = 256;
+
     /// Whether a change inserts a row of a kind that is searched with a cursor, and so must be passed to
     /// [`Self::note`].
     #[must_use]
@@ -44,19 +40,26 @@ impl SweepCursor {
     /// Updates the cursor for an applied batch. It must see every row that is inserted into its range.
     #[inline]
     pub fn note(&mut self, changes: &[(Bytes, Option<Bytes>)]) {
-        let Some(kind) = self.range.0.first() else { return };
+        let Some(&kind) = self.range.0.first() else { return };
         for (key, value) in changes {
-            if key.first() != Some(kind) || key[..] < self.range.0[..] || key[..] >= self.unread[..] {
+            if key.first() != Some(&kind) || key[..] < self.range.0[..] || key[..] >= self.unread[..] {
                 continue;
             }
             if value.is_none() {
                 self.known.remove(key);
-            } else if self.known.insert(key.clone())
-                && self.known.len() > KNOWN_MAX
-                && let Some(last) = self.known.pop_last()
-            {
-                self.unread = last.to_vec();
+            } else {
+                self.known.insert(key.clone());
+                self.forget_last();
             }
+        }
+    }
+
+    /// Keeps `known` within its limit. The forgotten keys count as unread again.
+    fn forget_last(&mut self) {
+        while self.known.len() > Self::KNOWN_MAX
+            && let Some(last) = self.known.pop_last()
+        {
+            self.unread = last.to_vec();
         }
     }
 
@@ -68,7 +71,6 @@ impl SweepCursor {
             range: self.range.clone(),
             unread: std::mem::replace(&mut self.unread, self.range.1.clone()),
             known: std::mem::take(&mut self.known),
-            doublings: self.doublings,
         }
     }
 
@@ -82,14 +84,9 @@ impl SweepCursor {
             self.range = lent.range;
             self.known.clear();
         }
-        self.doublings = lent.doublings;
         self.known.extend(lent.known);
         self.known.retain(|key| key[..] < self.unread[..]);
-        while self.known.len() > KNOWN_MAX
-            && let Some(last) = self.known.pop_last()
-        {
-            self.unread = last.to_vec();
-        }
+        self.forget_last();
     }
 
     /// Whether the range of the last search is known to be empty.
@@ -139,24 +136,10 @@ impl SweepCursor {
             };
         }
         // Copied, because a key that was read may pin a whole engine block in memory.
+        let first = found.iter().take(Self::KNOWN_MAX + 1);
         self.known
-            .extend(found.iter().map(|(key, _)| Bytes::copy_from_slice(key)));
+            .extend(first.map(|(key, _)| Bytes::copy_from_slice(key)));
+        self.forget_last();
         Ok(found)
-    }
-
-    /// The first garbage markers: as many as should be swept now.
-    pub(crate) fn first_marks(
-        &mut self,
-        view: &dyn View,
-        range: (Vec<u8>, Vec<u8>),
-    ) -> Result<Vec<Pair>, EngineError> {
-        let count = MARKS_SWEPT << self.doublings;
-        let marks = self.first(view, range, count)?;
-        self.doublings = if marks.len() == count {
-            DOUBLINGS_MAX.min(self.doublings + 1)
-        } else {
-            0
-        };
-        Ok(marks)
     }
 }

@@ -6,48 +6,79 @@ use quorate_proto::Op;
 use quorate_storage::engine::{EngineError, Pair, View};
 
 use super::cursor::SweepCursor;
-use super::elements::remove_marked;
+use super::elements::{remove_marked, sweeps_of_marks};
+use super::quota::{SweepQuota, Sweeps, weight_of};
 use crate::collections::{FIELDS_SWEPT, ROWS_SWEPT};
 use crate::key_stats::Index;
 use crate::keys::Keys;
 use crate::layout::{
-    Databases, HEADER_BYTES, Location, Space, Stored, generations_of, malformed, range_of, unsharded,
+    ALWAYS_DUE, Databases, HEADER_BYTES, Location, Space, Stored, generations_of, malformed, range_of,
+    unsharded,
 };
 use crate::txn::Order;
 
-/// The log entry that removes the next keys that have expired by `until_ms`, and the next garbage rows.
-/// `None` if there is nothing to remove. `space` is the shard's session space (the row prefix that a flush keeps).
+/// The log entries that remove the next keys that have expired by `until_ms`, and the next garbage rows.
+/// `space` is the shard's session space (the row prefix that a flush keeps).
 ///
 /// # Errors
 ///
 /// Fails if the storage engine fails or holds corrupt data.
-pub fn database_sweep(
+pub fn database_sweeps(
+    view: &dyn View,
+    space: Space,
+    until_ms: u64,
+    [deadlines, marks]: [&mut SweepCursor; 2],
+    quota: SweepQuota,
+) -> Result<Sweeps, EngineError> {
+    let mut sweeps = sweeps_of_keys(view, space, until_ms, deadlines, quota)?;
+    let marks = marks.first(view, range_of(unsharded::GARBAGE, space), quota.marks)?;
+    sweeps.append(sweeps_of_marks(&marks, quota, |mark| {
+        Some(Op::SweepDatabases {
+            until_ms: 0,
+            due_from: None,
+            buried: vec![unsharded::garbage_generation(mark)?],
+        })
+    })?);
+    Ok(sweeps)
+}
+
+/// A sweep names only where it begins in the expiry index, and takes [`ROWS_SWEPT`] entries from there.
+fn sweeps_of_keys(
     view: &dyn View,
     space: Space,
     until_ms: u64,
     deadlines: &mut SweepCursor,
-    marks: &mut SweepCursor,
-) -> Result<Option<Op>, EngineError> {
-    let (_, end) = unsharded::due_range(space, until_ms);
-    let earliest = deadlines
-        .first(view, range_of(unsharded::EXPIRY, space), 1)?
-        .pop();
-    let due_from = earliest
-        .filter(|(entry, _)| *entry < end)
-        .map(|(entry, _)| entry.slice(HEADER_BYTES..));
-    let mut garbage = Vec::new();
-    for (mark, _) in marks.first_marks(view, range_of(unsharded::GARBAGE, space))? {
-        garbage.push(unsharded::garbage_generation(&mark).ok_or_else(|| malformed("garbage marker"))?);
+    quota: SweepQuota,
+) -> Result<Sweeps, EngineError> {
+    let (mut sweeps, (_, end)) = (Sweeps::default(), unsharded::due_range(space, until_ms));
+    let mut earliest = deadlines.first(view, range_of(unsharded::EXPIRY, space), 1)?;
+    let Some((earliest, _)) = earliest.pop().filter(|(entry, _)| *entry < end) else {
+        return Ok(sweeps);
+    };
+    let mut of_fields = Vec::new();
+    for (at, pair) in view.scan(&earliest, &end).enumerate() {
+        let (entry, _) = pair?;
+        if at == quota.keys {
+            sweeps.is_cut_short = true;
+            break;
+        }
+        if at.is_multiple_of(ROWS_SWEPT) {
+            let sweep = Op::SweepDatabases {
+                until_ms,
+                due_from: Some(entry.slice(HEADER_BYTES..)),
+                buried: Vec::new(),
+            };
+            if unsharded::split_expiry(&entry).is_some_and(|(due_ms, ..)| due_ms == ALWAYS_DUE) {
+                of_fields.push(sweep.clone());
+            }
+            sweeps.ops.push(sweep);
+        }
     }
-    let has_work = due_from.is_some() || !garbage.is_empty();
-    Ok(has_work.then_some(Op::SweepDatabases {
-        until_ms,
-        due_from,
-        buried: garbage,
-    }))
+    sweeps.repeat_for_fields(&of_fields, quota);
+    Ok(sweeps)
 }
 
-/// The earliest deadline in databases 1 to 15 that [`database_sweep`] has found, or `u64::MAX` if there is
+/// The earliest deadline in databases 1 to 15 that [`database_sweeps`] has found, or `u64::MAX` if there is
 /// none. `None` if another search is needed.
 #[must_use]
 pub fn first_database_deadline(deadlines: &SweepCursor) -> Option<u64> {
@@ -86,10 +117,10 @@ pub(crate) fn sweep_due(keys: &mut Keys<'_, '_>, from: &[u8], until_ms: u64) -> 
 }
 
 /// Removes a bounded number of rows of the given generations (the numbers under which databases are stored), if these
-/// are marked as garbage. Returns how many.
+/// are marked as garbage. Returns their weight.
 pub(crate) fn sweep_garbage(keys: &mut Keys<'_, '_>, garbage: &[u64]) -> Result<usize, EngineError> {
     let (space, txn) = (keys.generations.space(), &mut *keys.txn);
-    let mut removed = 0;
+    let (mut removed, mut weight) = (0, 0);
     for generation in garbage.iter().copied() {
         if removed == ROWS_SWEPT {
             break;
@@ -105,6 +136,7 @@ pub(crate) fn sweep_garbage(keys: &mut Keys<'_, '_>, garbage: &[u64]) -> Result<
             ROWS_SWEPT - removed,
         )?;
         removed += rows.len();
+        weight += rows.iter().map(|(_, value)| weight_of(value)).sum::<usize>();
         for (row, value) in rows.iter().filter(|(row, _)| row[0] == unsharded::KEY) {
             let (_, key) = location
                 .split_key(row)
@@ -118,5 +150,5 @@ pub(crate) fn sweep_garbage(keys: &mut Keys<'_, '_>, garbage: &[u64]) -> Result<
             }
         }
     }
-    Ok(removed)
+    Ok(weight)
 }

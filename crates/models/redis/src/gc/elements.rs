@@ -9,6 +9,7 @@ use quorate_proto::Op;
 use quorate_storage::engine::{EngineError, Pair, View};
 
 use super::cursor::SweepCursor;
+use super::quota::{SweepQuota, Sweeps, weight_of};
 use crate::collections::ROWS_SWEPT;
 use crate::layout::{
     GARBAGE, Space, Spaces, element_key, garbage_key, malformed, own_range, split_garbage_key,
@@ -27,16 +28,39 @@ pub fn element_sweeps(
     view: &dyn View,
     spaces: Spaces,
     marks: &mut SweepCursor,
-) -> Result<Vec<Op>, EngineError> {
-    let sweep_of = |(mark, _): Pair| {
-        let (slot, generation) = split_garbage_key(&mark).ok_or_else(|| malformed("garbage marker"))?;
-        Ok(Op::SweepElements { slot, generation })
-    };
-    let marks = marks.first_marks(view, own_range(&spaces, GARBAGE))?;
-    marks.into_iter().map(sweep_of).collect()
+    quota: SweepQuota,
+) -> Result<Sweeps, EngineError> {
+    let marks = marks.first(view, own_range(&spaces, GARBAGE), quota.marks)?;
+    sweeps_of_marks(&marks, quota, |mark| {
+        let (slot, generation) = split_garbage_key(mark)?;
+        Some(Op::SweepElements { slot, generation })
+    })
 }
 
-/// Removes the next elements of a deleted collection of database 0. Returns how many.
+/// One sweep for each of the first garbage markers, and with the rest of the quota more for the large collections.
+pub(crate) fn sweeps_of_marks(
+    marks: &[Pair],
+    quota: SweepQuota,
+    sweep_of: impl Fn(&[u8]) -> Option<Op>,
+) -> Result<Sweeps, EngineError> {
+    let (mut sweeps, mut unfinished) = (Sweeps::default(), Vec::new());
+    for (mark, next_row) in marks {
+        let sweep = sweep_of(mark).ok_or_else(|| malformed("garbage marker"))?;
+        if !next_row.is_empty() {
+            unfinished.push(sweep.clone());
+        }
+        sweeps.ops.push(sweep);
+    }
+    let spare_rows = quota.rows.saturating_sub(marks.len() * quota.rows_per_mark);
+    sweeps.repeat(&unfinished, spare_rows / ROWS_SWEPT);
+    Ok(Sweeps {
+        is_cut_short: marks.len() == quota.marks,
+        unfinished,
+        ..sweeps
+    })
+}
+
+/// Removes the next elements of a deleted collection of database 0. Returns their weight.
 pub(crate) fn sweep_elements(
     txn: &mut Txn<'_>,
     space: Space,
@@ -44,7 +68,8 @@ pub(crate) fn sweep_elements(
 ) -> Result<usize, EngineError> {
     let [start, end] = [generation, generation + 1].map(|number| element_key(space, slot, number, &[]));
     let mark = garbage_key(space, slot, generation);
-    Ok(remove_marked(txn, mark, &[(start, end)], ROWS_SWEPT)?.len())
+    let rows = remove_marked(txn, mark, &[(start, end)], ROWS_SWEPT)?;
+    Ok(rows.iter().map(|(_, value)| weight_of(value)).sum())
 }
 
 /// Removes and returns at most `limit` of the rows under a garbage marker, and removes the marker with the

@@ -7,12 +7,16 @@ use bytes::Bytes;
 use quorate_proto::{Answer, Op, Run, RunIn};
 use quorate_storage::engine::{EngineError, View};
 
+use super::quota::{SweepQuota, Sweeps};
 use crate::collections::FIELDS_SWEPT;
 use crate::keys::{Class, Keys};
 use crate::layout::{
     ALWAYS_DUE, EXPIRY, HEADER_BYTES, Space, Spaces, expiry_key, expiry_range, is_own, malformed,
     split_expiry_key,
 };
+
+/// Keys that one log entry removes (T3).
+const KEYS_SWEPT: usize = 256;
 
 /// Entries of the expiry index that are due.
 #[derive(Debug, Default)]
@@ -38,6 +42,36 @@ impl Due {
         if let Some((_, key)) = self.entries.last() {
             self.entries.push((until_ms, key.clone()));
         }
+    }
+
+    /// The log entries that remove these keys, and their fields that are due by `until_ms`.
+    #[must_use]
+    pub fn sweeps(&self, until_ms: u64, quota: SweepQuota) -> Sweeps {
+        let (mut sweeps, mut of_fields) = (Sweeps::default(), Vec::new());
+        for entries in self.entries.chunks(KEYS_SWEPT) {
+            let mut part = Self {
+                entries: entries.to_vec(),
+                more: None,
+            };
+            part.reach(until_ms);
+            if part.has_backlog() {
+                let due = part.entries.clone();
+                of_fields.push(Op::Sweep { due });
+            }
+            sweeps.ops.push(Op::Sweep { due: part.entries });
+        }
+        sweeps.is_cut_short = self.more.is_some();
+        sweeps.repeat_for_fields(&of_fields, quota);
+        sweeps
+    }
+}
+
+impl Sweeps {
+    /// Spends the quota of rows on repetitions of these sweeps, whose hashes have more expired fields than earlier
+    /// sweeps could remove (T4).
+    pub(crate) fn repeat_for_fields(&mut self, sweeps: &[Op], quota: SweepQuota) {
+        self.is_cut_short |= !sweeps.is_empty();
+        self.repeat(sweeps, (quota.rows / FIELDS_SWEPT).saturating_sub(sweeps.len()));
     }
 }
 
@@ -146,6 +180,12 @@ pub fn removal_of(database: u8, key: Bytes) -> Op {
         seed: 0,
     };
     Op::RunIn(Box::new(RunIn { database, run }))
+}
+
+/// Whether a sweep was made by [`removal_of`], and not by the leader's search.
+#[must_use]
+pub fn is_removal(sweep: &Op) -> bool {
+    matches!(sweep, Op::Sweep { due } if matches!(due[..], [(FOUND_BY_READ, _)]))
 }
 
 impl Keys<'_, '_> {

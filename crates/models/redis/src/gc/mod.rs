@@ -2,9 +2,11 @@
 //!
 //! Removing all of that at once would stall a shard, and replicas must stay identical. So the leader searches
 //! for garbage in the background and proposes *sweeps*: log entries that each remove a bounded number of
-//! rows. Each file here has both halves, the leader's search and the code that applies the entry.
+//! rows. `expiry`, `elements` and `databases` each have both halves, the leader's search and the code that applies
+//! the entry.
 
 pub(crate) mod cursor;
 pub(crate) mod databases;
 pub(crate) mod elements;
 pub(crate) mod expiry;
+pub(crate) mod quota;

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use quorate_model_common::Budgeted;
 use quorate_model_redis::commands::FINGERPRINT;
 use quorate_model_redis::{
-    Generations, Read, ReadTime, Space, SweepCursor, Txn, apply, database_sweep, element_sweeps, encodings,
-    key_stats, part, query,
+    Generations, Read, ReadTime, Space, SweepCursor, SweepQuota, Txn, apply, database_sweeps, element_sweeps,
+    encodings, key_stats, part, query,
 };
 use quorate_proto::{Answer, Op, Query, Run, RunIn, Token};
 use quorate_request::SLOTS;
@@ -161,8 +161,20 @@ impl Shard {
     /// Does what a leader does in a tick. Returns whether there was anything to do.
     pub(crate) fn sweep(&mut self) -> bool {
         let [elements, deadlines, marks] = &mut self.frontiers;
-        let mut ops = element_sweeps(&self.rows, SPACE.into(), elements).unwrap();
-        ops.extend(database_sweep(&self.rows, SPACE, self.now_ms, deadlines, marks).unwrap());
+        let quota = SweepQuota {
+            keys: 256,
+            marks: 8,
+            rows: 0,
+            rows_per_mark: 0,
+        };
+        let mut ops = element_sweeps(&self.rows, SPACE.into(), elements, quota)
+            .unwrap()
+            .ops;
+        ops.extend(
+            database_sweeps(&self.rows, SPACE, self.now_ms, [deadlines, marks], quota)
+                .unwrap()
+                .ops,
+        );
         for op in &ops {
             self.apply(op);
         }

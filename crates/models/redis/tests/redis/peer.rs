@@ -7,8 +7,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use quorate_model_redis::{
-    EntryTime, Generations, KeyEvents, Keys, ReadTime, Space, SweepCursor, Txn, apply, commands,
-    database_sweep,
+    EntryTime, Generations, KeyEvents, Keys, ReadTime, Space, SweepCursor, SweepQuota, Txn, apply, commands,
+    database_sweeps,
 };
 use quorate_proto::{CLUSTER_VERSION_MAX, Publication, ReplyWriter, Resp};
 use quorate_storage::engine::{EngineError, Pairs, View};
@@ -142,10 +142,20 @@ impl Ours {
         };
         let mut txn = Txn::new(&self.rows);
         let (deadlines, marks) = (&mut SweepCursor::default(), &mut SweepCursor::default());
-        let Some(op) = database_sweep(&self.rows, Space::default(), now_ms, deadlines, marks).unwrap() else {
-            return false;
+        let quota = SweepQuota {
+            keys: 256,
+            marks: 8,
+            rows: 0,
+            rows_per_mark: 0,
         };
-        apply(&mut txn, SPACE, time, &mut self.generations, &op).unwrap();
+        let sweeps =
+            database_sweeps(&self.rows, Space::default(), now_ms, [deadlines, marks], quota).unwrap();
+        if sweeps.ops.is_empty() {
+            return false;
+        }
+        for op in &sweeps.ops {
+            apply(&mut txn, SPACE, time, &mut self.generations, op).unwrap();
+        }
         let changes = txn.into_batch().changes;
         self.rows.change(changes);
         true

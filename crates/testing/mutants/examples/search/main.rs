@@ -83,11 +83,13 @@ mod session_streams;
 #[allow(dead_code, reason = "other tests use the rest")]
 mod store {
     pub(crate) mod arrival_order;
+    pub(crate) mod backlog;
     mod cluster;
     pub(crate) mod converting;
     pub(crate) mod fast_path;
     #[allow(unused_imports, reason = "its other tests are not compiled here")]
     pub(crate) mod followers;
+    pub(crate) mod full_disk;
     pub(crate) mod health;
     pub(crate) mod holds;
     pub(crate) mod jobs;
@@ -136,6 +138,8 @@ fn store_scenes() -> Vec<store::scene::Named> {
         store::converting::SCENES,
         store::waiting::SCENES,
         store::arrival_order::SCENES,
+        store::full_disk::SCENES,
+        store::backlog::SCENES,
     ]
     .concat()
 }

@@ -3,6 +3,7 @@
 
 mod applies;
 mod arrival_order;
+mod backlog;
 mod batches;
 mod clients;
 mod consensus;
@@ -128,6 +129,7 @@ pub fn mutants() -> Vec<Mutant> {
         arrival_order::MUTANTS,
         panics::MUTANTS,
         holds::MUTANTS,
+        backlog::MUTANTS,
         health::MUTANTS,
         batches::MUTANTS,
         one_shard::MUTANTS,

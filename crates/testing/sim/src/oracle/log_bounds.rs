@@ -112,6 +112,7 @@ pub(super) mod tests {
             asleep: false,
             catching_up: false,
             held_ms: 0,
+            sweep_backlog_ms: 0,
         }
     }
 

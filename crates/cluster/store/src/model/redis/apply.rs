@@ -5,13 +5,13 @@
 
 use bytes::Bytes;
 use quorate_model_redis::watches::{Hidden, Lookups};
-use quorate_model_redis::{self as kv, EntryTime, Generations, Keys};
+use quorate_model_redis::{self as kv, EntryTime, FutureGarbage, Generations, Keys};
 use quorate_proto::{Answer, Feature, Op, Ran};
 use quorate_raft::Role;
 use quorate_storage::engine::EngineError;
 
 use super::Redis;
-use super::expiry::Frontiers;
+use super::pace::Swept;
 use super::pubsub::Outbox;
 use super::summary::Summary;
 use crate::model::context::{Applying, Changes, ShardState};
@@ -29,23 +29,9 @@ impl Redis {
     ) -> Result<Answer, EngineError> {
         let txn = &mut batch.txn;
         match op {
-            Op::Sweep { due } => {
-                batch.notes.push(Note::SweptKeys);
-                let is_ours = |due: &(u64, Bytes)| descriptor.has_slot(kv::slot_of(&due.1));
-                if !due.iter().all(is_ours) {
-                    // The keys were looked up before a split was applied.
-                    let due = due.iter().filter(|due| is_ours(due)).cloned().collect();
-                    return self.apply_to_keys(batch, descriptor, time, &Op::Sweep { due });
-                }
+            Op::Sweep { .. } | Op::SweepElements { .. } | Op::SweepDatabases { .. } => {
+                return self.apply_sweep(batch, descriptor, time, op);
             }
-            Op::SweepElements { slot, .. } => {
-                batch.notes.push(Note::SweptElements);
-                if !descriptor.has_slot(*slot) {
-                    // The collection was looked up before a split was applied.
-                    return Ok(Answer::Int(0));
-                }
-            }
-            Op::SweepDatabases { .. } => batch.notes.push(Note::SweptDatabases),
             Op::Flush | Op::RunIn(_) => batch.notes.extend(Hidden::of(op).map(Note::Hidden)),
             Op::Convert { database, key } => {
                 let hidden = Hidden::of_conversion(txn, descriptor.spaces(), *database, key)?;
@@ -64,6 +50,39 @@ impl Redis {
             _ => {}
         }
         self.apply_to_keys(batch, descriptor, time, op)
+    }
+
+    /// Applies a sweep, and notes what it has done for the leader's next ones.
+    #[inline(never)]
+    fn apply_sweep(
+        &mut self,
+        batch: &mut Applying<'_>,
+        descriptor: &Descriptor,
+        time: EntryTime,
+        sweep: &Op,
+    ) -> Result<Answer, EngineError> {
+        let earlier_changes = batch.txn.as_layer().1.len();
+        let is_ours = |due: &(u64, Bytes)| descriptor.has_slot(kv::slot_of(&due.1));
+        // The search may have run before a split was applied.
+        let answer = match sweep {
+            Op::Sweep { due } if !due.iter().all(is_ours) => {
+                let due = due.iter().filter(|due| is_ours(due)).cloned().collect();
+                self.apply_to_keys(batch, descriptor, time, &Op::Sweep { due })?
+            }
+            Op::SweepElements { slot, .. } if !descriptor.has_slot(*slot) => Answer::Int(0),
+            _ => self.apply_to_keys(batch, descriptor, time, sweep)?,
+        };
+        let marked_rows = match (sweep, &answer) {
+            (Op::SweepElements { .. } | Op::SweepDatabases { due_from: None, .. }, Answer::Int(rows)) => {
+                *rows as usize
+            }
+            _ => 0,
+        };
+        if !kv::is_removal(sweep) {
+            let written = FutureGarbage::of(&batch.txn.as_layer().1[earlier_changes..]);
+            batch.notes.push(Note::Swept(Swept { marked_rows, written }));
+        }
+        Ok(answer)
     }
 
     pub(super) fn apply_effects(
@@ -107,9 +126,7 @@ impl Redis {
     pub(crate) fn take_note(&mut self, outbox: &mut Outbox, shard: &ShardState<'_>, note: Note) {
         let leads = shard.raft.role() == Role::Leader;
         match note {
-            Note::SweptKeys => self.expiry.is_sweeping = false,
-            Note::SweptElements => self.expiry.is_sweeping_elements = false,
-            Note::SweptDatabases => self.expiry.is_sweeping_databases = false,
+            Note::Swept(swept) => self.expiry.pace.applied(&swept),
             Note::Answered(seed) => self.sequencer.waits.applied(seed),
             Note::Hidden(hidden) if !self.sequencer.watches.is_empty() => {
                 self.sequencer.watches.note_hidden(hidden)
@@ -155,19 +172,25 @@ impl Redis {
         summary: &mut Summary,
         has_flushed: bool,
     ) -> Result<(), EngineError> {
-        if !summary.has_all_marks() {
-            self.expiry.frontiers = Frontiers::default();
-        }
+        self.expiry.pace.count(|| summary.future_garbage);
         summary.pick(self.sequencer.watches.names());
         summary.pick(self.sequencer.waits.names());
         self.note_changes(descriptor, &Changes::new(&summary.rows, has_flushed))
     }
 
-    pub(crate) fn note_changes(
+    /// Handles the rows that were applied on the reactor.
+    #[inline]
+    pub(crate) fn note_rows(
         &mut self,
         descriptor: &Descriptor,
-        changes: &Changes<'_>,
+        rows: &[(Bytes, Option<Bytes>)],
+        has_flushed: bool,
     ) -> Result<(), EngineError> {
+        self.expiry.pace.count(|| FutureGarbage::of(rows));
+        self.note_changes(descriptor, &Changes::new(rows, has_flushed))
+    }
+
+    fn note_changes(&mut self, descriptor: &Descriptor, changes: &Changes<'_>) -> Result<(), EngineError> {
         if changes.needs_sweep
             && let Some(known) = &mut self.expiry.no_keys_due
         {

@@ -1,8 +1,7 @@
 //! The leader's in-memory state for active expiry and garbage collection. The searches that use it are in `sweeps`.
 
 use bytes::Bytes;
-use quorate_model_redis::{Due, SweepCursor};
-use quorate_proto::Op;
+use quorate_model_redis::{SweepCursor, Sweeps};
 use quorate_raft::Term;
 
 use super::pace::Pace;
@@ -17,8 +16,7 @@ pub(crate) struct Frontiers {
     pub(super) database_marks: SweepCursor,
     pub(super) database_deadlines: SweepCursor,
     /// The background search that has borrowed the three cursors.
-    pub(super) search: Search<(Vec<Op>, [SweepCursor; 3])>,
-    pub(super) pace: Pace,
+    pub(super) search: Search<(Sweeps, [SweepCursor; 3])>,
 }
 
 impl Frontiers {
@@ -49,31 +47,43 @@ impl Frontiers {
     }
 }
 
+/// The result of a search for the expired keys of database 0.
+#[derive(Debug)]
+pub(super) struct DueKeys {
+    /// The term and the space for which it is valid.
+    pub(super) searched: NothingDue,
+    pub(super) sweeps: Sweeps,
+    /// No key expires before this time.
+    pub(super) first_ms: u64,
+    /// See [`Expiry::swept_through`].
+    pub(super) swept_through: Option<Bytes>,
+}
+
 /// What a leader knows about the expiry of its shard's keys.
 #[derive(Debug, Default)]
 pub(crate) struct Expiry {
-    /// Whether an entry is in flight that removes keys, elements, or rows of the databases from 1 on. The three kinds
-    /// are independent, since one of them might never run out of work.
-    pub(super) is_sweeping: bool,
-    pub(super) is_sweeping_elements: bool,
-    pub(super) is_sweeping_databases: bool,
-    /// Whether the last search left expired keys or fields behind. If so, there is a search at every tick.
-    pub(super) has_backlog: bool,
+    pub(super) pace: Pace,
+    /// The steady time of the last tick. Cycles between two ticks remove what was due then.
+    pub(super) steady_ms: u64,
+    /// Whether the next cycle searches for the expired keys of database 0.
+    pub(super) wants_keys: bool,
     /// The time before which no key expires. Searches begin there, which skips the tombstones of removed index entries.
     pub(super) no_keys_due: Option<NothingDue>,
-    /// The search for expired keys: what it is valid for, the keys, and a time before which no key expires.
-    pub(super) search: Search<(NothingDue, Due, u64)>,
+    pub(super) search: Search<DueKeys>,
     pub(super) frontiers: Frontiers,
     /// The engine key after which the search for expired keys continues.
     pub(super) swept_through: Option<Bytes>,
 }
 
 impl Expiry {
+    /// Whether a search is running, or some of its sweeps are not applied yet.
+    pub(super) fn is_in_cycle(&self) -> bool {
+        self.search.is_under_way() || self.frontiers.search.is_under_way() || !self.pace.is_cycle_applied()
+    }
+
     /// Resets the state after proposals were refused or leadership was lost.
     pub(crate) fn proposals_failed(&mut self) {
-        self.is_sweeping = false;
-        self.is_sweeping_elements = false;
-        self.is_sweeping_databases = false;
+        self.pace = Pace::default();
         self.frontiers = Frontiers::default();
     }
 }

@@ -15,18 +15,16 @@ impl Redis {
         }
         let frontiers = &self.expiry.frontiers;
         if self.is_converting()
-            || self.expiry.search.is_under_way()
-            || frontiers.search.is_under_way()
+            || self.expiry.is_in_cycle()
             || !frontiers.marks.is_exhausted()
             || !frontiers.database_marks.is_exhausted()
         {
             return None;
         }
-        let valid_for = (shard.raft.term(), shard.descriptor.space);
         let keys = self
             .expiry
             .no_keys_due
-            .filter(|known| (known.term, known.space) == valid_for)?;
+            .filter(|known| known.is_valid_in(shard.raft.term(), shard.descriptor.space))?;
         let databases_ms = kv::first_database_deadline(&frontiers.database_deadlines)?;
         Some(u64::min(keys.until_ms, databases_ms))
     }

@@ -40,7 +40,7 @@ mod key_reads;
 pub(super) mod listings;
 pub(super) mod long_replies;
 pub(super) mod overlay;
-mod pace;
+pub(super) mod pace;
 pub(super) mod participant;
 pub(super) mod pubsub;
 mod queue;

@@ -1,77 +1,185 @@
-//! Speeds up garbage collection when there is a backlog.
+//! Decides how much garbage a leader removes at a time, so that sweeps keep up with any rate of writes (T8).
 //!
-//! A *sweep* is a log entry that removes expired or deleted data. One sweep removes a thousand rows, but one command
-//! can leave millions. Repeating a sweep is safe: it removes the next rows, or nothing. So each further tick that finds
-//! the same garbage proposes one more copy of its sweep, up to a limit.
+//! A *sweep* is a log entry that removes a bounded amount of expired or deleted data. The leader works in *cycles*: it
+//! searches, proposes sweeps for what it has found, and waits until they are applied. While garbage is left, the next
+//! cycle begins at once instead of at the next tick.
+//!
+//! A cycle has a small fixed quota, plus twice the future garbage that the shard's clients have written during the
+//! previous cycle. Sweeps and writes share the log, so the faster clients write, the more they wait for sweeps, and the
+//! backlog shrinks at any rate. A burst, such as a flushed database, adds nothing to the quota. It is worked off in
+//! small cycles, between which other writes go on.
+//!
+//! Codes such as T8 name rules in `docs/internals/rules.md`.
 
-use std::mem::discriminant;
+use std::collections::VecDeque;
 
+use quorate_model_redis::{FutureGarbage, SweepQuota, Sweeps};
 use quorate_proto::Op;
+use quorate_raft::Index;
 
-/// The most repetitions in a tick.
-const REPEATS_MAX: usize = 32;
-/// The limit for sweeps of expired fields, each of which takes several lookups. More would not fit into a tick, and
-/// would only delay the shard's commands.
-const FIELD_REPEATS_MAX: usize = 2;
+/// The fixed quota of a cycle, which takes a few milliseconds to apply.
+const KEYS: usize = 512;
+const MARKS: usize = 64;
+const ROWS: usize = 2_000;
+/// How often the fixed quota of keys and rows doubles while nobody else writes to the shard.
+const DOUBLINGS_MAX: u32 = 3;
+/// A cycle may remove this many times what clients have written. More than 1, because the sizes of sweeps are estimates.
+const CATCH_UP_FACTOR: usize = 2;
+/// The assumed size of a deleted collection, until one has been swept.
+const FIRST_ROWS_PER_MARK: usize = 250;
+/// The reactor proposes about this many keys at a time, where an entry counts as [`KEYS_PER_ENTRY`] more. That is more
+/// than one step of applying can write, and each such step is followed by another slice.
+const SLICE_KEYS: usize = 4_096;
+const KEYS_PER_ENTRY: usize = 4;
 
-/// A leader's memory of its last sweeps.
-#[derive(Debug, Default)]
-pub(super) struct Pace {
-    /// The last sweeps of each kind, and how many times each was repeated.
-    last: Vec<(Op, usize)>,
-    /// The approximate log index of the last repetition. No more are added until it is applied.
-    end_index: u64,
+/// What an applied sweep has done.
+pub(crate) struct Swept {
+    /// The rows of a deleted collection or database that it has removed.
+    pub(super) marked_rows: usize,
+    /// What it has written itself, such as the next deadline of a hash.
+    pub(super) written: FutureGarbage,
 }
 
-impl Pace {
-    /// Adds repetitions to the sweeps of a tick.
-    pub(super) fn repeat(&mut self, sweeps: &mut Vec<Op>, applied_index: u64, last_index: u64) {
-        if sweeps.is_empty() || applied_index < self.end_index {
-            return;
-        }
-        let with_streak = |sweep: &Op| {
-            let streak = self
-                .last
-                .iter()
-                .find_map(|(before, streak)| Some(repeats_max(before, sweep)?.min(streak + 1)));
-            (sweep.clone(), streak.unwrap_or(0))
-        };
-        let now: Vec<_> = sweeps.iter().map(with_streak).collect();
-        self.last.retain(|(before, _)| {
-            sweeps
-                .iter()
-                .all(|sweep| discriminant(sweep) != discriminant(before))
-        });
-        let repeats = now
-            .iter()
-            .flat_map(|(sweep, streak)| std::iter::repeat_n(sweep, *streak));
-        sweeps.extend(repeats.take(REPEATS_MAX).cloned());
-        self.end_index = last_index + sweeps.len() as u64;
-        self.last.extend(now);
+/// A leader's current cycle, and what it has learned from the earlier ones.
+#[derive(Debug, Default)]
+pub(super) struct Pace {
+    cycle: Cycle,
+    /// Whether this cycle or the previous one has left garbage. Only then are writes counted.
+    is_behind: bool,
+    doublings: u32,
+    /// The average of the last cycle that has swept collections.
+    rows_per_mark: Option<usize>,
+    /// Ticks since the leader last had no backlog.
+    backlog_ticks: u64,
+    /// A collection that was unfinished then. Some collection may always be, so only this one prolongs the backlog.
+    oldest_unfinished: Option<Op>,
+}
+
+#[derive(Debug, Default)]
+struct Cycle {
+    /// The end of the log when it began.
+    began_at: Index,
+    /// Sweeps that are not proposed yet.
+    planned: VecDeque<Op>,
+    proposed: u64,
+    applied: u64,
+    /// See [`Sweeps`].
+    is_cut_short: bool,
+    unfinished: Vec<Op>,
+    /// What was applied meanwhile, and the part of it that the sweeps have written.
+    written: FutureGarbage,
+    written_by_sweeps: FutureGarbage,
+    /// How many sweeps have removed rows of collections, and how many rows.
+    swept_marks: usize,
+    marked_rows: usize,
+}
+
+impl Cycle {
+    fn leaves_garbage(&self) -> bool {
+        self.is_cut_short || !self.unfinished.is_empty()
     }
 }
 
-/// How many times `sweep` may be repeated. `None` unless it continues work that the earlier sweep `before` left
-/// unfinished.
-fn repeats_max(before: &Op, sweep: &Op) -> Option<usize> {
-    match (before, sweep) {
-        (Op::SweepElements { .. }, _) => (before == sweep).then_some(REPEATS_MAX),
-        // The same key is still the first that is due, so it is a hash with more expired fields.
-        (Op::Sweep { due: before }, Op::Sweep { due }) => {
-            (before.first() == due.first()).then_some(FIELD_REPEATS_MAX)
+impl Pace {
+    /// Begins the next cycle, and returns its quota. `last_index` is the end of the log.
+    pub(super) fn begin_cycle(&mut self, last_index: Index) -> SweepQuota {
+        assert!(self.is_cycle_applied(), "cycles do not overlap");
+        let next = Cycle {
+            began_at: last_index,
+            ..Cycle::default()
+        };
+        let last = std::mem::replace(&mut self.cycle, next);
+        self.is_behind = last.leaves_garbage();
+        let was_alone = last_index.0 <= last.began_at.0 + last.proposed;
+        self.doublings = if self.is_behind && was_alone {
+            DOUBLINGS_MAX.min(self.doublings + 1)
+        } else {
+            0
+        };
+        self.rows_per_mark = (last.marked_rows.checked_div(last.swept_marks)).or(self.rows_per_mark);
+        let is_oldest_left =
+            (self.oldest_unfinished.as_ref()).is_some_and(|old| last.unfinished.contains(old));
+        if !last.is_cut_short && !is_oldest_left {
+            (self.backlog_ticks, self.oldest_unfinished) = (0, last.unfinished.first().cloned());
         }
-        // The same case in the databases 1 to 15.
-        (Op::SweepDatabases { due_from: before, .. }, Op::SweepDatabases { due_from, .. })
-            if due_from.is_some() && due_from == before =>
+        // Without this subtraction, sweeps of hashes would raise their own quota. The markers of expired collections do
+        // count: no client writes them, and the quota of rows limits their sweeps.
+        let deadlines = (last.written.deadlines).saturating_sub(last.written_by_sweeps.deadlines);
+        let rows = last.written.rows.saturating_sub(last.written_by_sweeps.rows);
+        let rows = (ROWS << self.doublings) + CATCH_UP_FACTOR * rows;
+        let rows_per_mark = self.rows_per_mark.unwrap_or(FIRST_ROWS_PER_MARK);
+        SweepQuota {
+            keys: (KEYS << self.doublings) + CATCH_UP_FACTOR * deadlines,
+            marks: (rows / rows_per_mark).clamp(1, MARKS + CATCH_UP_FACTOR * last.written.marks),
+            rows,
+            rows_per_mark,
+        }
+    }
+
+    /// Adds the result of one of the cycle's searches.
+    pub(super) fn plan(&mut self, mut sweeps: Sweeps) {
+        self.cycle.planned.extend(sweeps.ops);
+        self.cycle.is_cut_short |= sweeps.is_cut_short;
+        self.cycle.unfinished.append(&mut sweeps.unfinished);
+        self.is_behind |= self.cycle.leaves_garbage();
+    }
+
+    /// Takes out the next planned sweeps, which the caller must propose. `admit` may change or drop each.
+    pub(super) fn next_slice(&mut self, admit: impl Fn(Op) -> Option<Op>) -> Vec<Op> {
+        let (mut slice, mut keys) = (Vec::new(), 0);
+        while keys < SLICE_KEYS
+            && let Some(sweep) = self.cycle.planned.pop_front()
         {
-            Some(FIELD_REPEATS_MAX)
+            keys += KEYS_PER_ENTRY + sweep.keys().count();
+            slice.extend(admit(sweep));
         }
-        // `buried` lists deleted collections and databases whose rows await garbage collection. One is still there.
-        (Op::SweepDatabases { buried: before, .. }, Op::SweepDatabases { buried, .. }) => buried
-            .iter()
-            .any(|left| before.contains(left))
-            .then_some(REPEATS_MAX),
-        _ => None,
+        self.cycle.proposed += slice.len() as u64;
+        slice
+    }
+
+    /// Counts an applied sweep, unless it is an earlier leader's or that of an abandoned cycle.
+    pub(super) fn applied(&mut self, swept: &Swept) {
+        let cycle = &mut self.cycle;
+        if cycle.applied < cycle.proposed {
+            cycle.applied += 1;
+            cycle.written_by_sweeps += swept.written;
+            cycle.swept_marks += usize::from(swept.marked_rows > 0);
+            cycle.marked_rows += swept.marked_rows;
+        }
+    }
+
+    /// Counts applied writes, if there is a backlog.
+    #[inline]
+    pub(super) fn count(&mut self, written: impl FnOnce() -> FutureGarbage) {
+        if self.is_behind {
+            self.cycle.written += written();
+        }
+    }
+
+    /// Whether all sweeps that were planned so far are applied.
+    pub(super) fn is_cycle_applied(&self) -> bool {
+        self.cycle.planned.is_empty() && self.cycle.applied == self.cycle.proposed
+    }
+
+    /// Whether there may be sweeps to propose before the next tick.
+    #[inline]
+    pub(super) fn is_behind(&self) -> bool {
+        self.is_behind
+    }
+
+    /// Whether the next cycle should follow this one at once. Not if this one could propose nothing, since the next
+    /// would find the same.
+    pub(super) fn is_urgent(&self) -> bool {
+        self.cycle.leaves_garbage() && self.cycle.proposed > 0
+    }
+
+    pub(super) fn tick(&mut self) {
+        self.backlog_ticks += 1;
+    }
+
+    /// For how many ticks the sweeps have not caught up.
+    pub(super) fn backlog_ticks(&self) -> u64 {
+        self.backlog_ticks
     }
 }
 
@@ -79,40 +187,78 @@ fn repeats_max(before: &Op, sweep: &Op) -> Option<usize> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn sweeps_of_fields_do_not_pile_up() {
-        let of_databases = Op::SweepDatabases {
-            until_ms: 9,
-            due_from: Some("k".into()),
-            buried: vec![1],
-        };
-        for sweep in [
-            Op::Sweep {
-                due: vec![(1, "k".into())],
-            },
-            of_databases,
-        ] {
-            let mut pace = Pace::default();
-            let counts = [(); 5].map(|()| {
-                let mut sweeps = vec![sweep.clone()];
-                pace.repeat(&mut sweeps, u64::MAX, 0);
-                sweeps.len()
-            });
-            assert_eq!(counts, [1, 2, 3, 3, 3]);
+    fn sweep(generation: u64) -> Op {
+        Op::SweepElements { slot: 0, generation }
+    }
+
+    /// Plays a cycle with one sweep, and returns the quota of the next.
+    fn cycle(pace: &mut Pace, found: Sweeps, swept: &Swept, by_clients: Option<FutureGarbage>) -> SweepQuota {
+        pace.tick();
+        pace.plan(Sweeps {
+            ops: vec![sweep(0)],
+            ..found
+        });
+        assert_eq!(pace.next_slice(Some).len(), 1);
+        assert!(!pace.is_cycle_applied());
+        pace.applied(swept);
+        pace.count(|| swept.written);
+        pace.count(|| by_clients.unwrap_or_default());
+        pace.begin_cycle(Index(pace.cycle.began_at.0 + 1 + u64::from(by_clients.is_some())))
+    }
+
+    fn cut_short() -> Sweeps {
+        Sweeps {
+            is_cut_short: true,
+            ..Sweeps::default()
+        }
+    }
+
+    fn garbage(deadlines: usize, marks: usize, rows: usize) -> FutureGarbage {
+        FutureGarbage {
+            deadlines,
+            marks,
+            rows,
         }
     }
 
     #[test]
-    fn a_sweep_is_repeated_only_for_the_same_garbage_and_after_the_last_ones_are_applied() {
-        let (mut pace, mut index) = (Pace::default(), 0);
-        let mut tick = |generation, unapplied| {
-            let mut sweeps = vec![Op::SweepElements { slot: 0, generation }];
-            pace.repeat(&mut sweeps, index - unapplied, index);
-            index += sweeps.len() as u64;
-            sweeps.len()
+    fn the_quota_follows_what_clients_write_and_not_what_sweeps_write() {
+        let mut pace = Pace::default();
+        let swept = Swept {
+            marked_rows: 10,
+            written: garbage(500, 0, 500),
         };
-        assert!((1..9).all(|generation| tick(generation, 0) == 1));
-        assert!((0..50).map(|_| tick(9, 0)).sum::<usize>() > 1000);
-        assert_eq!([tick(9, 0), tick(9, 1), tick(10, 0)], [1 + REPEATS_MAX, 1, 1]);
+        let quota = cycle(&mut pace, cut_short(), &swept, Some(garbage(0, 0, 0)));
+        assert_eq!((quota.keys, quota.marks, quota.rows), (KEYS, MARKS, ROWS));
+        let quota = cycle(
+            &mut pace,
+            cut_short(),
+            &swept,
+            Some(garbage(9_000, 5_000, 20_000)),
+        );
+        assert_eq!((quota.keys, quota.marks), (KEYS + 18_000, 4_200));
+        let alone = [(); 4].map(|()| cycle(&mut pace, cut_short(), &swept, None).keys / KEYS);
+        assert_eq!(alone, [2, 4, 8, 8]);
+        assert_eq!(pace.backlog_ticks(), 6);
+        assert_eq!(cycle(&mut pace, Sweeps::default(), &swept, None).keys, KEYS);
+        assert_eq!(pace.backlog_ticks(), 0);
+    }
+
+    #[test]
+    fn only_the_same_unfinished_collection_prolongs_the_backlog() {
+        let mut pace = Pace::default();
+        let swept = Swept {
+            marked_rows: 1_000,
+            written: FutureGarbage::default(),
+        };
+        let ticks = [1, 2, 3, 3, 3, 4].map(|generation| {
+            let found = Sweeps {
+                unfinished: vec![sweep(generation)],
+                ..Sweeps::default()
+            };
+            cycle(&mut pace, found, &swept, None);
+            pace.backlog_ticks()
+        });
+        assert_eq!(ticks, [0, 0, 0, 1, 2, 0]);
     }
 }

@@ -7,26 +7,26 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_model_redis::cross_shard::participant::slot_of_key_row;
 use quorate_model_redis::waits::{Changed, changed};
-use quorate_model_redis::{self as kv, SweepCursor};
+use quorate_model_redis::{self as kv, FutureGarbage, SweepCursor};
 
 type Row = (Bytes, Option<Bytes>);
 
-/// With more new rows to sweep than this, the sweep cursors are reset instead of updated.
-const MARKS_MAX: usize = 1024;
-
 #[derive(Default)]
 pub(crate) struct Summary {
-    /// The tables of databases, the rows to sweep, the earliest deadline, and one key of each slot.
+    /// The tables of databases, the first rows to sweep, the earliest deadline, and one key of each slot.
     pub(super) rows: Vec<Row>,
     /// The rows of all keys, in the order of their names.
     keys: Vec<(Bytes, Row)>,
-    marks: usize,
+    pub(super) future_garbage: FutureGarbage,
 }
 
 impl Summary {
     pub(crate) fn of(rows: &[Row]) -> Self {
-        let mut summary = Self::default();
-        let mut slots = BTreeSet::new();
+        let mut summary = Self {
+            future_garbage: FutureGarbage::of(rows),
+            ..Self::default()
+        };
+        let (mut slots, mut to_sweep) = (BTreeSet::new(), Vec::new());
         summary
             .rows
             .extend(rows.iter().filter(|row| kv::needs_sweep(row)).min().cloned());
@@ -38,14 +38,20 @@ impl Summary {
                 }
                 Some(Changed::Database) => true,
                 None if SweepCursor::must_hear_of(row) => {
-                    summary.marks += 1;
-                    summary.has_all_marks()
+                    to_sweep.push(row);
+                    false
                 }
                 None => false,
             };
             if is_kept {
                 summary.rows.push(row.clone());
             }
+        }
+        to_sweep.sort_unstable();
+        to_sweep.dedup_by_key(|row| &row.0);
+        for of_kind in to_sweep.chunk_by(|one, other| one.0[0] == other.0[0]) {
+            let first = of_kind.iter().take(SweepCursor::KNOWN_MAX + 1);
+            summary.rows.extend(first.copied().cloned());
         }
         summary.keys.sort_by(|one, other| one.0.cmp(&other.0));
         summary
@@ -54,10 +60,6 @@ impl Summary {
     /// The number of changed key rows.
     pub(crate) fn key_count(&self) -> usize {
         self.keys.len()
-    }
-
-    pub(super) fn has_all_marks(&self) -> bool {
-        self.marks <= MARKS_MAX
     }
 
     /// Adds at least the keys with these names to `rows`, iterating over the shorter of the two lists.

@@ -345,7 +345,10 @@ impl Sequencer {
             let is_background = |op: &Op| {
                 matches!(
                     op,
-                    Op::Sweep { .. } | Op::SweepElements { .. } | Op::Convert { .. }
+                    Op::Sweep { .. }
+                        | Op::SweepElements { .. }
+                        | Op::SweepDatabases { .. }
+                        | Op::Convert { .. }
                 )
             };
             let dropped = (self.locks.queue)
