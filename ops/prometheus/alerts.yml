@@ -187,6 +187,28 @@ groups:
             Writes wait for these syncs. Look at what else uses the disk, and at its limits and its health. To take the
             node out of service, use `quorate ctl drain`.
 
+      - alert: QuorateSweepBacklog
+        expr: quorate_store_sweep_backlog_seconds > 30
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A shard led by {{ $labels.instance }} has had expired or deleted data to remove for {{ $value | humanizeDuration }}."
+          description: >-
+            That data takes space, and writes to the shard are slower. `quorate ctl status` names the shard. After a large
+            flush or a mass expiry, wait. Otherwise look for a slow disk or a busy CPU among the shard's nodes.
+
+      - alert: QuorateDeadData
+        expr: quorate_engine_dead_bytes > 128 * 1024 * 1024 and quorate_engine_dead_bytes > 0.6 * quorate_engine_tables_bytes
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Deleted data takes {{ $value | humanize1024 }}B on {{ $labels.instance }}."
+          description: >-
+            The node compacts by itself once half of its tables is dead, but that needs free space, and may miss sparse
+            deletes in a large store. Check the disk, then run `quorate ctl compact` with the node's address.
+
       - alert: QuorateClientsRefused
         expr: rate(quorate_client_connections_refused_total[5m]) > 0
         for: 1m

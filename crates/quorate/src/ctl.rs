@@ -10,6 +10,7 @@ use crate::client::Reply;
 use crate::kv::{Effect, Target, text_of, unexpected};
 
 mod atomic;
+mod compact;
 mod copies;
 mod database;
 pub(crate) mod losses;
@@ -71,8 +72,9 @@ enum Command {
     /// Say whether all is well, and what to do if not
     #[command(
         after_help = "Problems are a controller that does not answer, stores that are down or not connected to each other, shards \
-                      without a leader or with too few current replicas, slots that are held for long, full or slow disks, a \
-                      pending switch of the cluster's version, and nodes that differ in their numbering of databases or their \
+                      without a leader or with too few current replicas, slots that are held for long, a lasting backlog of \
+                      expired or deleted data, full or slow disks, a pending switch of the cluster's version, and nodes \
+                      that differ in their numbering of databases or their \
                       timing. They make the exit code 1. A zone whose loss would stop shards, mixed versions, a held upgrade, \
                       open ports and certificates that expire are warnings, which do not."
     )]
@@ -125,6 +127,15 @@ enum Command {
         /// Change it, and wait until every node that answers has it
         #[arg(value_parser = ["on", "off"])]
         state: Option<String>,
+    },
+    /// Make a store free the disk space of all deleted data, without waiting until that pays
+    #[command(
+        after_help = "The store rewrites its data in the background, and may slow writes down meanwhile, so compact one store \
+                      at a time. The metric quorate_engine_dead_bytes shows what is to be gained."
+    )]
+    Compact {
+        /// Id or address of the store
+        store: StoreName,
     },
     /// List the keys that clients used most in the last minute
     #[command(
@@ -216,6 +227,7 @@ fn dispatch(target: &Target, command: Command, format: Format) -> Result<(), Fai
         } => database::give_own_shard(target, database, format),
         Command::Database { database, .. } => database::run(target, database, format),
         Command::Atomic { state } => atomic::run(target, state.as_deref(), json),
+        Command::Compact { store } => compact::run(target, store.id(target)?, json),
         Command::Hotkeys => surveys::hot_keys(target, format),
         Command::Slowlog => surveys::slow_commands(target, format),
         Command::Place(place) => place::run(target, place, format),

@@ -168,12 +168,19 @@ fn a_full_disk_takes_what_only_removes() {
         for command in [
             "RPUSH l a b",
             "ZADD z 1 a 2 b",
-            "MSET a 1 b 2",
+            "MSET a 1 b 2 c 3 d 4",
             "XGROUP CREATE x g 0 MKSTREAM",
         ] {
             say(&mut line, command);
         }
     }
+    let library = r##"FUNCTION LOAD "#!lua name=l\nlocal function set(keys) return redis.call('SET', keys[1], 1) end
+        redis.register_function('set', set)
+        redis.register_function{function_name='set_anyway', callback=set, flags={'allow-oom'}}""##;
+    assert_eq!(
+        say(&mut Line::open(&cluster, 0, 0), &library.replace('\n', " ")),
+        "l"
+    );
     let run_id = |cluster: &Cluster| {
         let info = say(&mut Line::open(cluster, 0, 0), "INFO server");
         info.lines()
@@ -195,13 +202,38 @@ fn a_full_disk_takes_what_only_removes() {
     for database in [0, 1] {
         let mut line = Line::open(&cluster, 0, database);
         until("writes are refused", || {
-            say(&mut line, "EXPIRE a 9999").contains("is full")
+            say(&mut line, "SET a 1").contains("is full")
         });
+        // In database 0, scripts on two slots go to the coordinator.
+        for adds in [
+            r#"EVAL "redis.call('DEL', KEYS[1]) redis.call('SET', KEYS[1], 5)" 1 c"#,
+            r#"EVAL "redis.call('DEL', KEYS[1]) redis.call('SET', KEYS[2], 5)" 2 c d"#,
+            "FCALL set 1 c",
+        ] {
+            let reply = say(&mut line, adds);
+            assert!(
+                reply.contains("NOTAPPLIED") && reply.contains("is full"),
+                "{adds}: {reply}"
+            );
+        }
         for (command, reply) in [
             ("LMPOP 1 l LEFT", "l a"),
             ("BLMPOP 0 1 l LEFT", "l b"),
             ("ZMPOP 1 z MIN", "z a 1"),
             ("BZMPOP 0 1 z MIN", "z b 2"),
+            (
+                r#"EVAL "return redis.call('MGET', KEYS[1], KEYS[2])" 2 c d"#,
+                "3 4",
+            ),
+            (r#"EVAL_RO "return redis.call('GET', KEYS[1])" 1 c"#, "3"),
+            (r#"EVAL "return redis.call('DEL', KEYS[1], KEYS[2])" 2 c d"#, ":2"),
+            ("FCALL set_anyway 1 c", "+OK"),
+            (
+                r##"EVAL "#!lua flags=allow-oom\nreturn redis.call('INCR', KEYS[1])" 1 c"##,
+                ":2",
+            ),
+            (r#"EVAL "return redis.call('DEL', KEYS[1])" 1 c"#, ":1"),
+            ("EXPIRE a 9999", ":1"),
             ("EXPIRE a 0", ":1"),
             ("GETEX b EXAT 1", "2"),
             ("XGROUP DELCONSUMER x g c", ":0"),
@@ -211,6 +243,7 @@ fn a_full_disk_takes_what_only_removes() {
             assert_eq!(say(&mut line, command), reply, "{command}");
         }
     }
+    assert_eq!(say(&mut Line::open(&cluster, 0, 0), "QUORATE COMPACT"), "+OK");
 }
 
 #[test]

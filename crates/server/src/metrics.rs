@@ -320,6 +320,11 @@ impl Exposition {
                 engine.table_bytes,
             ),
             (
+                "quorate_engine_dead_bytes",
+                "The part of the tables that is deleted or overwritten, estimated from a sample.",
+                engine.dead_bytes,
+            ),
+            (
                 "quorate_engine_congested_bool",
                 "1 while applies wait for flushes or compactions.",
                 engine.is_congested.into(),

@@ -8,6 +8,7 @@ use quorate_store::{Applied, ReplicaStatus, UpgradeObstacles};
 
 /// A parsed command.
 pub(crate) enum Question {
+    Compact,
     Digest(ShardId),
     FinishUpgrade,
     Status,
@@ -28,8 +29,9 @@ pub(crate) fn parse(command: &NodeCommand) -> Result<Question, String> {
             )))
         }
         (b"status", []) => Ok(Question::Status),
+        (b"compact", []) => Ok(Question::Compact),
         (b"finishupgrade", []) => Ok(Question::FinishUpgrade),
-        (b"digest" | b"finishupgrade" | b"status", _) => Err(format!(
+        (b"compact" | b"digest" | b"finishupgrade" | b"status", _) => Err(format!(
             "ERR wrong number of arguments for 'quorate|{}' command",
             String::from_utf8_lossy(name).to_ascii_lowercase()
         )),
@@ -112,6 +114,7 @@ fn row(status: &ReplicaStatus) -> RespValue {
         ),
         ("catching-up", RespValue::Bool(status.catching_up)),
         ("held-ms", number(status.held_ms)),
+        ("sweep-backlog-ms", number(status.sweep_backlog_ms)),
     ];
     RespValue::Map(
         fields
@@ -194,6 +197,7 @@ mod tests {
             id: RequestId(0),
             args,
         }) {
+            Ok(Question::Compact) => unreachable!("it has no reply of its own"),
             Ok(Question::Digest(shard)) => digest(shard, store().digest_later(shard)().unwrap()),
             Ok(Question::FinishUpgrade) => finish_upgrade(store().version(), store().upgrade_obstacles()),
             Ok(Question::Status) => status(&store().status(Times::default())),
@@ -240,6 +244,7 @@ mod tests {
                 "QUORATE STATUS now",
                 "wrong number of arguments for 'quorate|status'",
             ),
+            ("QUORATE COMPACT 1", "wrong number of arguments"),
             ("QUORATE FINISHUPGRADE 12", "wrong number of arguments"),
             ("QUORATE DIGEST one", "not a number"),
             ("QUORATE DIGEST -1", "not a number"),

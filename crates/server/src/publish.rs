@@ -84,10 +84,15 @@ impl Report {
         self.shards.extend_from_slice(&other.shards);
         let longest_us = self.counters.log_sync_us_max.max(other.counters.log_sync_us_max);
         let hold_us = self.counters.longest_hold_us.max(other.counters.longest_hold_us);
+        let backlog_us = self
+            .counters
+            .sweep_backlog_us
+            .max(other.counters.sweep_backlog_us);
         self.counters.add_shown(&other.counters);
         self.counters.store.add_shown(&other.counters.store);
         self.counters.log_sync_us_max = longest_us;
         self.counters.longest_hold_us = hold_us;
+        self.counters.sweep_backlog_us = backlog_us;
         self.latencies.add(&other.latencies);
         self.sync_times = self.sync_times.plus(&other.sync_times);
         self.shards_behind += other.shards_behind;
@@ -296,6 +301,8 @@ fn copy_counters(counters: &mut Counters, from: &Sources<'_>, replicas: &[Replic
     counters.unconverted_shards = from.store.unconverted_shards();
     counters.held_slots = from.store.held_slots().into();
     counters.longest_hold_us = from.store.longest_hold_ms() * 1000;
+    let backlogs_ms = replicas.iter().map(|replica| replica.sweep_backlog_ms);
+    counters.sweep_backlog_us = backlogs_ms.max().unwrap_or(0) * 1000;
     let keys = from.store.key_counts();
     (
         counters.keyspace_hits,

@@ -122,6 +122,7 @@ counters! {
             unconverted_shards as "quorate_store_unconverted_shards": "Shards led here that may still have large keys in the encodings of older releases.",
             held_slots as "quorate_store_held_slots": "Slots of shards led here that a cross-shard batch has locked now.",
             longest_hold_us as "quorate_store_longest_hold_seconds": "For how long the oldest cross-shard batch has held its locks here.",
+            sweep_backlog_us as "quorate_store_sweep_backlog_seconds": "The longest time for which a shard led here has not caught up with removing expired and deleted data.",
         }
         "quorate_reactor_" {
             turns: "Iterations of the reactors' event loops.",

@@ -23,6 +23,8 @@ const ASKED_AT_ONCE: usize = 64;
 /// A cross-shard transaction that locks slots for longer is reported as a problem, as in the alert and on the status
 /// page.
 const HELD_MS_MAX: u64 = 10_000;
+/// The same for a leader that does not catch up with removing expired and deleted data.
+const SWEEP_BACKLOG_MS_MAX: u64 = 30_000;
 
 /// The collected state of the cluster.
 #[derive(Default)]
@@ -56,6 +58,8 @@ struct Answer {
     /// The shards in which slots have been locked on this store for too long.
     held: BTreeSet<u64>,
     ages: Ages,
+    /// The shards led there whose sweeps have had a backlog for too long.
+    unswept: BTreeSet<u64>,
 }
 
 /// The problems that `ctl status` would list.
@@ -79,6 +83,7 @@ pub(super) fn run(target: &Target, format: Format) -> Result<(), Failure> {
             "shards-without-leader": seen.leaderless(),
             "shards-under-replicated": ids(&seen.shards, "shard", |row| shortage::lack(row, &seen.absent).is_some()),
             "shards-with-held-slots": seen.held(),
+            "shards-with-sweep-backlog": seen.unswept(),
             "shards-moving": seen.moving,
             "shards-depending-on-zone": seen.zones.shards,
             "disks-full": seen.stores_with("full"),
@@ -223,6 +228,11 @@ impl ClusterStatus {
         answers.flat_map(|answer| &answer.held).copied().collect()
     }
 
+    fn unswept(&self) -> BTreeSet<u64> {
+        let answers = self.answers.values().flatten();
+        answers.flat_map(|answer| &answer.unswept).copied().collect()
+    }
+
     /// All problems, worst first.
     fn problems(&self) -> Vec<String> {
         let of = |noun: &str, ids: &BTreeSet<u64>, one: &str, several: &str, rest: &str| {
@@ -257,6 +267,13 @@ impl ClusterStatus {
                 "has",
                 "have",
                 "had slots held by a transaction for over 10 s; see docs/repair.md",
+            ),
+            of(
+                "shard",
+                &self.unswept(),
+                "has",
+                "have",
+                "had expired or deleted data to remove for over 30 s; see docs/repair.md",
             ),
             links.first().map(|(one, other)| {
                 let more = match links.len() - 1 {
@@ -500,6 +517,9 @@ impl Answer {
                 row.number("up") == Some(0) || row.number("relayed") == Some(1)
             }),
             rebuilding: ids(&replicas, "shard", |row| !row.text("rebuild").is_empty()),
+            unswept: ids(&replicas, "shard", |row| {
+                row.number("sweep-backlog-ms") > Some(SWEEP_BACKLOG_MS_MAX)
+            }),
             held: ids(&replicas, "shard", |row| {
                 row.number("held-ms") > Some(HELD_MS_MAX)
             }),

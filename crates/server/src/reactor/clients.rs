@@ -174,6 +174,10 @@ impl Reactor {
                         .map_err(RunError::os("starting a thread for jobs"))
                 })
             }
+            Ok(Question::Compact) => {
+                self.store.engine().compact();
+                self.end_pending_action(id, |writer| writer.ok())
+            }
             Ok(Question::FinishUpgrade) => self.on_worker(0, move |first| first.finish_upgrade(id)),
             Ok(Question::Status) => self.on_worker(0, move |first| first.gather_status(id, Vec::new())),
             Err(text) => self.end_pending_action(id, |writer| RespValue::Error(text).write(writer)),

@@ -140,6 +140,8 @@ function findings(cluster, status, controllerError) {
   if (unknown > 0) add("bad", `This node knows no shard for ${some(unknown, "slot")}`, "It learns of them from the controller.", "source");
   const { held_slots: held, longest_hold_us: heldUs } = here.counters;
   if (heldUs > 10e6) add("bad", `${some(held, "slot has", "slots have")} been held for ${span(heldUs / 1e6)}`, "Bring most nodes of the coordinator’s shard back.", "across");
+  const backlogUs = here.counters.sweep_backlog_us;
+  if (backlogUs > 30e6) add("warn", `Expired or deleted data has waited here for ${span(backlogUs / 1e6)}`, "After a large flush, wait. Otherwise look at disks and CPU.", "disk");
   const stuffed = shards.filter((shard) => shard.state === "disks full");
   if (stuffed.length) add("bad", `${some(stuffed.length, "shard takes", "shards take")} no writes but deletes`, "Most of their disks are full.", "disk");
   for (const fault of here.disagreements) add("bad", DISAGREE, sentence(fault));

@@ -47,6 +47,7 @@ pub const SUBCOMMANDS: &[(&str, &str)] = &[
         "BACKUP MOMENT|OPEN|PAGE|KEEP|CLOSE slot [arg...]",
         "Read a shard as it was at one moment. `quorate backup` sends it.",
     ),
+    ("COMPACT", "Begin a full compaction of this node's state engine."),
     (
         "CONFIG [number]",
         "Show the groups, and which of them is to hold which shard.",
@@ -151,7 +152,15 @@ fn quorate(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>
     let subcommand = args.get(1).to_ascii_lowercase();
     if matches!(
         &subcommand[..],
-        b"finishupgrade" | b"join" | b"place" | b"recover" | b"replica" | b"split" | b"store" | b"transfer"
+        b"compact"
+            | b"finishupgrade"
+            | b"join"
+            | b"place"
+            | b"recover"
+            | b"replica"
+            | b"split"
+            | b"store"
+            | b"transfer"
     ) {
         session.audit(args);
     }
