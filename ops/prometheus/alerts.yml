@@ -165,6 +165,30 @@ groups:
             The node transfers its leaderships. Shards with most replicas on full disks take only deletes. Add space or
             delete keys; it recovers without a restart. Never remove files from its data directory.
 
+      - alert: QuorateDiskHung
+        expr: quorate_disk_hung_seconds > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has completed nothing for {{ $value | humanizeDuration }}."
+          description: >-
+            The store counts as down, so restart no other node. Its replicas are replaced after replace_after_s, if another
+            store can take them. See "When a disk fails" in docs/repair.md.
+
+      - alert: QuorateDiskSlow
+        expr: quorate_disk_sync_seconds and quorate_disk_slow_bool == 1 and quorate_disk_hung_seconds == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The disk of {{ $labels.instance }} is slow beside those of the other nodes. Its syncs take
+            {{ $value | humanizeDuration }}.
+          description: >-
+            The node leads nothing until its disk has been healthy for a while. `quorate ctl status` has the others' figure.
+            Look at what else uses the disk, and at its limits and its health. To replace it, use `quorate ctl drain`.
+
       - alert: QuorateDiskFillingUp
         expr: >-
           predict_linear(quorate_disk_available_bytes[1h], 4 * 3600) < quorate_disk_low_space_bytes

@@ -13,6 +13,7 @@ mod atomic;
 mod compact;
 mod copies;
 mod database;
+mod disks;
 pub(crate) mod losses;
 mod may_stop;
 mod moves;

@@ -225,13 +225,16 @@ fn print_run(report: &Report) {
 
 fn happened(counts: &Counts) -> String {
     format!(
-        "{} messages, {} elections, {} snapshots ({} from followers), {} ends of processes, {} disks filled",
+        "{} messages, {} elections, {} snapshots ({} from followers), {} ends of processes, {} disks filled, \
+         {} times a disk seen slow ({} hung)",
         counts.messages,
         counts.elections,
         counts.snapshots,
         counts.snapshots_by_followers,
         counts.deaths,
-        counts.filled
+        counts.filled,
+        counts.seen_slow,
+        counts.seen_hung
     )
 }
 

@@ -262,8 +262,23 @@ impl Exposition {
         );
         self.value(
             "quorate_disk_slow_bool",
-            "1 while a log write is pending for longer than an election timeout.",
+            "1 while the disk is much slower than those of the other nodes, and for a healthy period afterwards.",
             f64::from(status.disk_slow),
+        );
+        self.value(
+            "quorate_disk_sync_seconds",
+            "How long syncs of the log have taken in the last second; 0 while there are none.",
+            status.disk.disk_sync_us as f64 / 1e6,
+        );
+        self.value(
+            "quorate_disk_peers_sync_seconds",
+            "The median of that on the other nodes; -1 unless this node's syncs take long enough to compare.",
+            status.disk.disk_peers_sync_us.map_or(-1.0, |us| us as f64 / 1e6),
+        );
+        self.value(
+            "quorate_disk_hung_seconds",
+            "How long the disk has hung; 0 unless it does.",
+            status.disk.disk_hung_s.unwrap_or(0) as f64,
         );
         self.value(
             "quorate_engine_stalled_seconds",

@@ -197,6 +197,7 @@ impl Publisher {
             store: from.store.id().0,
             disk_full: health.is_full,
             disk_slow: health.is_slow,
+            disk: health.disk.into(),
             disk_available_bytes: health.available_bytes,
             disk_low_space_bytes: config.low_space_bytes,
             replicas_wanted: from.store.replicas(),
@@ -243,11 +244,13 @@ fn peers(keeper: &ViewKeeper) -> Vec<PeerRow> {
     let others = view.stores.iter().filter(|info| info.id != view.store);
     let rows = others.map(|info| {
         let (host, port) = (info.client_host.clone(), info.client_port);
+        let disk = view.disks.get(&info.id).filter(|report| report.is_slow());
         PeerRow {
             store: info.id.0,
             client: (port != 0).then(|| HostPort { host, port }.to_string()),
             connected: info.up,
             version: keeper.release(info.id).filter(|_| info.up).cloned(),
+            disk: disk.map(|report| (*report).into()),
         }
     });
     rows.collect()

@@ -476,10 +476,13 @@ impl Reactor {
         self.disk.check_space(&mut self.store, &self.config, self.times)?;
         self.keep_deferred();
         self.forget_closed_trackers()?;
+        let sync_us = self.disk.log().take_longest_sync_us();
+        if sync_us > 0 {
+            self.store.log_synced(sync_us);
+        }
         self.store.handle(self.times, Input::Tick)?;
         self.expire_client_lists()?;
         self.monitors_tick()?;
-        let sync_us = self.disk.log().take_longest_sync_us();
         self.view
             .view()
             .diagnosis
@@ -491,7 +494,7 @@ impl Reactor {
         // The clock is next read only after the poll, which would inflate these commands' latency.
         self.end_answered(clock::mono_us());
         self.adopt_version();
-        self.view.refresh(self.tally());
+        self.view.refresh(&self.store, self.tally());
         self.report_status();
         self.fail_over()?;
         self.sentinel_tick()?;

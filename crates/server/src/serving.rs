@@ -46,6 +46,8 @@ impl Serving {
         let mut lost = self.observe(&node.routes, &node.stores, now_us, GRACE_TIMEOUTS * timeout_us);
         let obstacle = if !self.reaches_leader {
             Some("the node reaches no shard's leader")
+        } else if should_avoid_for_disk(node) {
+            Some("the node's disk hangs")
         } else if node.access.standing == Standing::CutOff {
             // Its copy of the ACL users may be stale, so the node refuses commands.
             Some("neither the controller nor half of the stores confirm the users")
@@ -91,6 +93,16 @@ impl Serving {
         lost.retain(|store| !is_up(store.id));
         lost
     }
+}
+
+/// Whether this node's disk hangs, and another's does not. If all hang, clients stay, because leaders still serve reads.
+fn should_avoid_for_disk(node: &NodeView) -> bool {
+    let hangs = |store: StoreId| {
+        node.disks
+            .get(&store)
+            .is_some_and(|disk| disk.hung_ms().is_some())
+    };
+    hangs(node.store) && node.stores.iter().any(|store| store.up && !hangs(store.id))
 }
 
 #[cfg(test)]

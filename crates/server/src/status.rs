@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use quorate_acl::Table;
+use quorate_proto::DiskReport;
 use quorate_storage::engine::EngineFigures;
 use quorate_store::{Counter, ShardRoute, counters};
 use serde::{Serialize, Serializer};
@@ -168,6 +169,33 @@ pub struct PeerRow {
     pub connected: bool,
     /// Its release, if it is connected.
     pub version: Option<String>,
+    /// The speed of its disk, if that is slow or hangs.
+    #[serde(flatten)]
+    pub disk: Option<DiskSpeed>,
+}
+
+/// How fast a node's disk is.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
+pub struct DiskSpeed {
+    /// Microseconds that syncs of the log have taken in the last second; 0 while there are none.
+    pub disk_sync_us: u64,
+    /// The median of that on the other nodes, while this one compares itself with them.
+    pub disk_peers_sync_us: Option<u64>,
+    /// The rest of the healthy period after which a disk that was slow counts as healthy (H2).
+    pub disk_recovers_in_s: Option<u64>,
+    /// For how long the disk has hung, if it does (H4).
+    pub disk_hung_s: Option<u64>,
+}
+
+impl From<DiskReport> for DiskSpeed {
+    fn from(report: DiskReport) -> Self {
+        Self {
+            disk_sync_us: report.sync_us,
+            disk_peers_sync_us: report.peers_sync_us,
+            disk_recovers_in_s: report.recovers_in_ms().map(|ms| ms / 1000),
+            disk_hung_s: report.hung_ms().map(|ms| ms / 1000),
+        }
+    }
 }
 
 /// A node's status at one moment.
@@ -187,8 +215,11 @@ pub struct NodeStatus {
     pub warnings: Vec<String>,
     /// The disk of the Raft log has less space left than `low_space_bytes` (H1).
     pub disk_full: bool,
-    /// A log write has been pending for longer than an election timeout (H2).
+    /// The disk is much slower than those of the other nodes, or was so recently (H2).
     pub disk_slow: bool,
+    /// The figures behind `disk_slow`.
+    #[serde(flatten)]
+    pub disk: DiskSpeed,
     /// Bytes left on the disk of the Raft log, if known.
     pub disk_available_bytes: Option<u64>,
     /// The setting `low_space_bytes`.
@@ -337,6 +368,9 @@ impl Shared {
                 "the state engine has been stalled for {seconds} s: memory and the Raft log grow until it recovers; \
                  check its disk, then restart this node"
             ));
+        }
+        if let Some(seconds) = status.disk.disk_hung_s {
+            return Err(format!("the disk has hung for {seconds} s"));
         }
         let rebuilding = |row: &ShardRow| Some(format!("shard {}: {}", row.shard, row.rebuild.as_ref()?));
         if let Some(reason) = status.shards.iter().find_map(rebuilding) {

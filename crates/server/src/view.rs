@@ -94,6 +94,7 @@ impl ViewKeeper {
                 RedisMode::Single => Numbering::SINGLE,
             },
             stores: stores.collect(),
+            disks: BTreeMap::new(),
             stats: NodeStats {
                 replicas_wanted: store.replicas(),
                 awaits_version: store.awaits_version(),
@@ -334,7 +335,8 @@ impl ViewKeeper {
     }
 
     /// Updates the statistics. Called every tick.
-    pub(crate) fn refresh(&mut self, tally: Tally) {
+    pub(crate) fn refresh(&mut self, store: &Store, tally: Tally) {
+        self.view.disks = store.disks().collect();
         self.count_connections(tally);
         let Tally {
             commands,

@@ -317,6 +317,25 @@ fn nothing_is_replaced_while_half_of_the_stores_look_down() {
 }
 
 #[test]
+fn a_slow_store_gets_a_replica_only_as_a_last_resort_and_delays_no_repair() {
+    let mut view = cluster(5, 3);
+    let shard = add_shard(&mut view, &[1, 2, 3]);
+    set_condition(&mut view, 4, Condition::Slow);
+    set_condition(&mut view, 3, Condition::Down);
+    assert_eq!(
+        changes(&view, &UNLIMITED),
+        [(shard.0, vec![5], vec![3], Reason::Down)]
+    );
+    set_condition(&mut view, 5, Condition::Slow);
+    assert_eq!(
+        changes(&view, &UNLIMITED),
+        [(shard.0, vec![4], vec![3], Reason::Down)]
+    );
+    set_condition(&mut view, 3, Condition::Draining);
+    assert_eq!(changes(&view, &UNLIMITED), [], "a drain can wait");
+}
+
+#[test]
 fn replicas_are_in_zones_of_their_own() {
     let mut view = cluster(6, 3);
     set_zones(

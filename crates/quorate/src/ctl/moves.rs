@@ -2,7 +2,8 @@
 
 use clap::Args;
 
-use super::rows::{Fields as _, Row, print_json, rows, shard_map, unknown_slots};
+use super::disks;
+use super::rows::{Fields as _, Row, ids, print_json, rows, shard_map, stores_of_node, unknown_slots};
 use super::shortage;
 use super::table::{self, Format, Line, cell, counted, list, size};
 use super::wait::{Waiting, is_interactive};
@@ -73,6 +74,14 @@ pub(super) fn print(target: &Target, format: Format) -> Result<(), Failure> {
         (true, Some(lacking)) => println!("no shard is moving, but {lacking}"),
         (false, Some(lacking)) => println!("{lacking}"),
         (false, None) => {}
+    }
+    let stores = stores_of_node(target).unwrap_or_default();
+    let slow = ids(&stores, "store", |store| store.number("slow") == Some(1));
+    for line in disks::hanging(&stores)
+        .into_iter()
+        .chain(disks::slowness(&stores, &slow))
+    {
+        println!("{line}");
     }
     Ok(())
 }

@@ -6,6 +6,7 @@ use quorate_request::{SLOTS, Unsplittable};
 use quorate_server::json;
 use serde_json::{Map, Value};
 
+use super::disks;
 use crate::cli::Failure;
 use crate::client::Reply;
 use crate::kv::{Effect, Target, ask, unexpected};
@@ -156,18 +157,22 @@ pub(super) fn with_all_stores<T>(
     Ok(rows.iter().filter_map(ask).collect())
 }
 
-/// The stores that are down and were not removed.
+/// The stores that are down and were not removed. A store whose disk hangs counts as down.
 pub(super) fn down(stores: &[Row]) -> BTreeSet<u64> {
     ids(stores, "store", |row| {
-        row.text("state") == "down" && row.text("service") != "removed"
+        is_down(row) && row.text("service") != "removed"
     })
+}
+
+fn is_down(store: &Row) -> bool {
+    store.text("state") == "down" || disks::hangs(store)
 }
 
 /// The stores whose replicas do not count: down or removed. A lost store that was removed is still listed for its
 /// shards until its replicas are replaced.
 pub(super) fn absent(stores: &[Row]) -> BTreeSet<u64> {
     ids(stores, "store", |row| {
-        row.text("state") == "down" || row.text("service") == "removed"
+        is_down(row) || row.text("service") == "removed"
     })
 }
 
@@ -271,12 +276,13 @@ pub(super) fn stores_of_node(target: &Target) -> Result<Vec<Row>, Failure> {
 }
 
 /// Adds the founding members that have never started. Shards count them as members, but the controller does not list
-/// them.
+/// them. Also adds the figures of slow disks, which the controller lacks.
 pub(super) fn with_unregistered(target: &Target, mut registered: Vec<Row>) -> Vec<Row> {
     let known = ids(&registered, "store", |_| true);
     let is_unknown = |row: &Row| row.number("store").is_some_and(|id| !known.contains(&id));
-    let others = stores_of_node(target).unwrap_or_default().into_iter();
-    let mut others = Vec::from_iter(others.filter(is_unknown));
+    let of_node = stores_of_node(target).unwrap_or_default();
+    disks::add_figures(&mut registered, &of_node);
+    let mut others = Vec::from_iter(of_node.into_iter().filter(is_unknown));
     // The controller does not list their removal either. It shows only in the config, where they are in no group any
     // more.
     if !known.is_empty()

@@ -7,6 +7,7 @@ use std::time::Instant;
 use clap::Args;
 use quorate_controller::replicas_for;
 
+use super::disks;
 use super::rows::{self, Fields as _, Row, down, rows};
 use super::table::{counted, subject};
 use super::wait::{MAP_TIMEOUT, POLL_INTERVAL};
@@ -304,7 +305,12 @@ pub(super) fn explained(target: &Target, shards: &[Row], stores: &[Row]) -> Opti
     let lacking = lacking(shards, &absent)?;
     let down = &down(stores);
     let behind = BTreeSet::from_iter(shards.iter().flat_map(|shard| rows::behind(shard, &absent)));
-    Some(if !down.is_empty() {
+    Some(if !down.is_empty() && *down == disks::hung(stores) {
+        format!(
+            "{lacking}: {}",
+            subject("store", down, "has a disk that hangs", "have disks that hang")
+        )
+    } else if !down.is_empty() {
         format!("{lacking}: {} down", are(down))
     } else if !behind.is_empty() {
         format!(

@@ -7,6 +7,7 @@ use quorate_server::json;
 use serde_json::json;
 
 use super::copies::Ages;
+use super::disks;
 use super::rows::{self, Fields as _, Row, ids, rows, unknown_slots};
 use super::shortage::{self, Capacity, has_leader};
 use super::table::{Format, counted, named, size, subject};
@@ -87,7 +88,8 @@ pub(super) fn run(target: &Target, format: Format) -> Result<(), Failure> {
             "shards-moving": seen.moving,
             "shards-depending-on-zone": seen.zones.shards,
             "disks-full": seen.stores_with("full"),
-            "disks-slow": seen.stores_with("slow"),
+            "disks-slow": &seen.stores_with("slow") | &disks::hung(&seen.stores),
+            "disks-hung": disks::hung(&seen.stores),
             "versions": seen.versions(),
             "archive-age-seconds": seen.ages().archive,
             "backup-age-seconds": seen.ages().backup,
@@ -244,9 +246,10 @@ impl ClusterStatus {
             self.is_one_view.then(|| {
                 "the controller does not answer, so this is one node's view; see docs/repair.md".to_owned()
             }),
+            disks::hanging(&self.stores),
             of(
                 "store",
-                &self.down,
+                &(&self.down - &disks::hung(&self.stores)),
                 "is down; start it,",
                 "are down; start them,",
                 "or see docs/repair.md",
@@ -297,13 +300,7 @@ impl ClusterStatus {
                 "have full disks;",
                 "delete keys or add space",
             ),
-            of(
-                "store",
-                &self.stores_with("slow"),
-                "has a slow disk;",
-                "have slow disks;",
-                "look at the load and the hardware",
-            ),
+            disks::slowness(&self.stores, &self.stores_with("slow")),
         ];
         self.disagreements()
             .into_iter()

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::disks;
 use super::rows::{self, Fields as _, Listing, Row, as_registered, print_json, rows};
 use super::shortage::{self, Capacity};
 use super::table::{self, Format, Line, cell, counted, remarks, size, time};
@@ -17,6 +18,7 @@ pub(super) fn print_all(target: &Target, format: Format) -> Result<(), Failure> 
     let is_of_controller = listing.no_controller.is_none();
     let mut stores = listing.noted();
     if format == Format::Json {
+        disks::add_figures(&mut stores, &rows::stores_of_node(target).unwrap_or_default());
         print_json(stores);
         return Ok(());
     }
@@ -80,6 +82,8 @@ fn waiting_notes(waiting: &BTreeMap<u64, usize>, replicas: usize) -> Vec<String>
 /// Prints all that is known of one store, a field a line.
 pub(super) fn print_one(target: &Target, store: u64, format: Format) -> Result<(), Failure> {
     let mut store = find(target, store)?;
+    let of_node = rows::stores_of_node(target).unwrap_or_default();
+    disks::add_figures(std::slice::from_mut(&mut store), &of_node);
     if format == Format::Json {
         print_json(vec![store]);
         return Ok(());
@@ -112,6 +116,7 @@ fn line(store: &Row, config: &Row, format: Format) -> Line {
     let is_there = service != "removed";
     let state = match store.text("state") {
         _ if !is_there => "removed",
+        _ if disks::hangs(store) => "DOWN",
         "down" => "DOWN",
         other => other,
     };
@@ -152,7 +157,7 @@ fn line(store: &Row, config: &Row, format: Format) -> Line {
     let all = [
         silence.map(|ms| format!("silent for {}", time(ms))),
         some("full").map(|_| "disk FULL".to_owned()),
-        some("slow").map(|_| "disk slow".to_owned()),
+        disks::remark(store),
         (service == "draining").then(|| "draining".to_owned()),
         some("learners").map(|count| format!("{count} changing")),
         (behind > 0 && state == "up").then(|| format!("{behind} behind")),

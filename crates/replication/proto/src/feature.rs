@@ -101,7 +101,7 @@ pub enum Feature {
     FetchesAtShards,
     /// Shards keep their logs for an archive, and hand them out.
     Archives,
-    /// Stores report how fast their disks are, and the controller compares them.
+    /// Stores report to each other how fast their disks are.
     DiskHealth,
 }
 

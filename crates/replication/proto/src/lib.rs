@@ -28,6 +28,7 @@ mod command;
 mod control;
 mod controller_answers;
 mod cross_shard;
+mod disk;
 mod double;
 mod feature;
 mod heartbeat;
@@ -80,6 +81,7 @@ pub use controller_answers::{
     encode_store_rows, encode_stores,
 };
 pub use cross_shard::{CrossShard, Decide, Work};
+pub use disk::{DiskReport, DiskState};
 pub use double::double;
 pub use feature::{CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN, Feature, RedisVersion};
 pub use heartbeat::{

@@ -12,8 +12,9 @@ use crate::clients::ClientsMessage;
 use crate::codec::{AtMost, Fixed, wire};
 use crate::relay::CircuitMessage;
 use crate::{
-    Answer, CoalescedHeartbeat, Epoch, FirstRegion, Heartbeat, HeartbeatAnswer, Manage, Membership, Op,
-    PubSubMessage, Query, Recovery, SURVIVORS_MAX, SentinelHello, Session, ShardInfo, Survivor, UsersMessage,
+    Answer, CoalescedHeartbeat, DiskReport, Epoch, FirstRegion, Heartbeat, HeartbeatAnswer, Manage,
+    Membership, Op, PubSubMessage, Query, Recovery, SURVIVORS_MAX, SentinelHello, Session, ShardInfo,
+    Survivor, UsersMessage,
 };
 
 wire! {
@@ -42,6 +43,8 @@ wire! {
         /// The state of the sender's disk, by which leaders decide whether to accept writes and where to transfer
         /// leadership (H1).
         StoreHealth(StoreHealth) = 8,
+        /// How fast the sender's disk is, for stores to compare theirs with (H2).
+        DiskReport(DiskReport) = 190,
         /// The members of a shard, as the sender knows them. Leaders send it to stores without a replica, and any
         /// store sends it when asked. A replica that it does not name was removed (M4).
         ShardInfo(ShardInfo) = 9,
@@ -383,7 +386,7 @@ wire! {
     pub struct StoreHealth {
         /// The disk has less space left than the low-space mark (H1).
         pub is_full: bool,
-        /// A log write has been pending for longer than an election timeout (H2).
+        /// The disk is slow (H2), or the store is about to stop.
         pub is_slow: bool,
     }
 }

@@ -427,6 +427,20 @@ fn health() {
 }
 
 #[test]
+fn disk_reports() {
+    use DiskState::{Healthy, Hung, Recovering, Slow, Suspect};
+    let cases = [Healthy, Suspect, Slow, Recovering(29_000), Hung(5_000)].map(|state| {
+        let report = DiskReport {
+            state,
+            sync_us: 150_000,
+            peers_sync_us: (state != Healthy).then_some(1_200),
+        };
+        (format!("{state:?}"), PeerMessage::DiskReport(report))
+    });
+    check("disk_report.hex", &peer_cases(cases.into_iter()), decode_peer);
+}
+
+#[test]
 fn coalesced_heartbeats() {
     let asleep = Some((quorate_raft::Term(5), quorate_raft::Index(6)));
     let coalesced_heartbeat = PeerMessage::CoalescedHeartbeat(CoalescedHeartbeat {

@@ -34,6 +34,7 @@ impl Node {
             connections: Connections::new(10, usize::MAX, Worker { number: 0, count: 1 }),
             view: NodeView {
                 regions: Vec::new(),
+                disks: Default::default(),
                 leaders: Default::default(),
                 answers_cluster_probes: true,
                 pause: None,

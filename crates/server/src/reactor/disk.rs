@@ -1,9 +1,9 @@
 //! The reactor's interface to the disks: starts log writes and engine flushes, reports their completion to the store,
-//! and monitors free space.
+//! monitors free space, and logs changes of the disk's health.
 //!
 //! Codes such as H1 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::Feature;
+use quorate_proto::{DiskReport, Feature};
 use quorate_store::{Effects, Input, LogToken, Store, StoreError, Times};
 
 use crate::clock::Every;
@@ -19,6 +19,8 @@ pub(crate) struct Disk {
     log: LogWriter,
     engine: EngineWorker,
     check: Every,
+    /// The store's report on its disk at the last check.
+    logged: DiskReport,
 }
 
 impl Disk {
@@ -27,6 +29,7 @@ impl Disk {
             log,
             engine,
             check: Every::new(DISK_CHECK_US),
+            logged: DiskReport::default(),
         }
     }
 
@@ -78,12 +81,33 @@ impl Disk {
                 store.engine().allow_compression();
             }
             self.measure(store, config, times)?;
+            self.log_speed(store.health().disk);
         }
         if store.health().is_full {
             // Housekeeping frees segments that log GC has emptied, and tries again to create one that found no space.
             self.log.maintain_now();
         }
         Ok(())
+    }
+
+    /// Logs when the disk becomes slow, hangs, or is healthy again (H2, H4).
+    fn log_speed(&mut self, report: DiskReport) {
+        let before = std::mem::replace(&mut self.logged, report);
+        let (sync_us, peers_sync_us) = (report.sync_us, report.peers_sync_us);
+        match (report.hung_ms(), before.hung_ms()) {
+            (Some(hung_ms), None) => tracing::error!(
+                hung_ms,
+                "disk hangs: this store counts as down, and its replicas are replaced after replace_after_s"
+            ),
+            (None, Some(_)) => tracing::info!("disk answers again"),
+            _ if report.is_slow() && !before.is_slow() => tracing::warn!(
+                sync_us,
+                peers_sync_us,
+                "disk slow: this store gives up its leaderships until the disk has been healthy for a while"
+            ),
+            _ if before.is_slow() && !report.is_slow() => tracing::info!(sync_us, "disk is healthy again"),
+            _ => {}
+        }
     }
 
     /// Tells the store how much space is left, on the log's disk or the engine's, whichever has less (H1).

@@ -406,6 +406,7 @@ impl Links {
                 | PeerMessage::ShardInfo(_)
                 | PeerMessage::ShardQuery { .. }
                 | PeerMessage::StoreHealth(_)
+                | PeerMessage::DiskReport(_)
                 | PeerMessage::Heartbeat(_)
                 | PeerMessage::HeartbeatAnswer(_)
                 | PeerMessage::Clients(_)

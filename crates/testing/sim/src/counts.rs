@@ -54,6 +54,10 @@ counts! {
         transactions: TransactionCounts,
         /// Times that a disk was found to be nearly full.
         filled: u64,
+        /// Periodic checks at which a store considered its disk slow.
+        seen_slow: u64,
+        /// Those among them at which it considered it hung.
+        seen_hung: u64,
         /// Changes of the placement.
         placement: PlacementCounts,
         /// How many times certain paths of the product were taken.

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
 
+mod bad_disks;
 mod batches;
 mod damage;
 mod determinism;

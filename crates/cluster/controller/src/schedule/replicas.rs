@@ -17,7 +17,9 @@ pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardV
     let fault = |store: StoreId| match view.condition(store) {
         Condition::Down => Some(Reason::Down),
         Condition::Draining => Some(Reason::Draining),
-        Condition::Up | Condition::Away => (!is_in_group(store)).then_some(Reason::Misplaced),
+        Condition::Up | Condition::Slow | Condition::Away => {
+            (!is_in_group(store)).then_some(Reason::Misplaced)
+        }
     };
     let (mut remove, mut stays): (Vec<StoreId>, Vec<StoreId>) =
         members.iter().partition(|store| fault(**store).is_some());
@@ -28,19 +30,22 @@ pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardV
         let (has_failed, neighbors) = (of.avoid.contains(&store), view.same_zone(store, stays));
         (
             has_failed && !can_wait,
+            view.condition(store) == Condition::Slow,
             neighbors,
             has_failed,
             load.replicas(store),
             store,
         )
     };
+    // A replica on a slow disk is better than none.
+    let is_last_resort =
+        |store: StoreId| !can_wait && view.condition(store) == Condition::Slow && !members.contains(&store);
     let mut add = Vec::new();
     while stays.len() < wanted {
-        let targets = group
-            .stores
-            .iter()
-            .copied()
-            .filter(|store| can_join(view, of, *store) && !stays.contains(store));
+        let targets =
+            group.stores.iter().copied().filter(|store| {
+                (can_join(view, of, *store) || is_last_resort(*store)) && !stays.contains(store)
+            });
         let Some(best) = targets.min_by_key(|store| rank(*store, &stays)) else {
             break;
         };

@@ -58,13 +58,12 @@ impl SchedulerInputs {
 
 fn store_views(now_us: u64, cluster: &Cluster<'_>, liveness: &Liveness) -> BTreeMap<StoreId, StoreView> {
     let condition = |store: StoreId, info: &StoreInfo| {
-        let is_fit = liveness
-            .last(store)
-            .is_some_and(|last| !last.is_full && !last.is_slow);
+        let with_space = liveness.last(store).filter(|last| !last.is_full);
         match liveness.state(now_us, store) {
             _ if liveness.silent_us(now_us, store) >= cluster.replace_after_us => Condition::Down,
             _ if info.is_draining => Condition::Draining,
-            StoreState::Up if is_fit => Condition::Up,
+            StoreState::Up if with_space.is_some_and(|last| last.is_slow) => Condition::Slow,
+            StoreState::Up if with_space.is_some() => Condition::Up,
             StoreState::Up | StoreState::Unheard | StoreState::Down => Condition::Away,
         }
     };

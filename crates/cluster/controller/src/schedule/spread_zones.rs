@@ -65,7 +65,7 @@ pub(super) fn is_worth_waiting(view: &ClusterView, group: &Group, of: &ShardView
     let after = crowding(view, then, then.len());
     let would_help = |store: &StoreId| {
         let is_expected = match view.condition(*store) {
-            Condition::Away => true,
+            Condition::Slow | Condition::Away => true,
             Condition::Up => of.lags(*store),
             Condition::Draining | Condition::Down => false,
         };

@@ -15,11 +15,14 @@ const CONTROLLER_REPLICAS: usize = 3;
 pub enum Condition {
     /// The store accepts replicas and leaderships.
     Up,
-    /// The store is silent, full or slow. It keeps its replicas, but gets no new ones.
+    /// The store's disk is slow. It keeps its replicas, and gets a new one only if a shard lacks one and no other store
+    /// can take it.
+    Slow,
+    /// The store is silent or full. It keeps its replicas, but gets no new ones.
     Away,
     /// The store is being emptied: its replicas and leaderships move elsewhere.
     Draining,
-    /// The store has been silent for so long that its replicas are replaced.
+    /// The store has been silent for so long that its replicas are replaced. One whose disk hangs is silent too.
     Down,
 }
 
@@ -238,7 +241,7 @@ impl Load {
 }
 
 impl ClusterView {
-    /// Whether half of the stores or more are silent or unfit, and some for so long that they would be replaced.
+    /// Whether half of the stores or more are silent or full, and some for so long that they would be replaced.
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
         let count = |condition: Condition| {

@@ -11,7 +11,8 @@
 //!
 //! The first worker sends the heartbeats, and the other workers report to it. If one of them stops reporting, the store
 //! sends no heartbeat at all, because the controller would conclude from a partial one that replicas are missing
-//! (docs/adr/0006).
+//! (docs/adr/0006). Nor does a store whose disk hangs send any, so that the controller replaces it like a dead one (H4
+//! in `docs/internals/rules.md`).
 
 use quorate_proto::{
     Feature, HEARTBEAT_SHARDS_MAX, Heartbeat, HeartbeatAnswer, ORDERS_MAX, PeerMessage, SURVIVORS_MAX,
@@ -127,7 +128,7 @@ impl Control {
         let Some(to) = shards.leader_of(CONTROLLER) else {
             return;
         };
-        if self.heartbeats.under_way.is_some() || !self.have_all_reported(host) {
+        if self.heartbeats.under_way.is_some() || !self.have_all_reported(host) || host.health.is_hung() {
             return;
         }
         if is_due {

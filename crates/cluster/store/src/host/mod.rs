@@ -10,7 +10,8 @@
 //! | `jobs` | work for other threads |
 //! | `durability` | steps that wait until something is durable |
 //! | `spaces` | unused key prefixes, and garbage collection of abandoned ones |
-//! | `health`, `health_checks` | full and slow disks (rules H) |
+//! | `health`, `health_checks` | full, slow and hung disks (rules H) |
+//! | `sync_timer`, `slow_disk` | how long syncs take, and whether that is slow beside the peers |
 //! | `messaging` | how a model reaches other stores |
 //!
 //! Codes such as E9 name rules in `docs/internals/rules.md`.
@@ -24,11 +25,13 @@ mod panics;
 mod peers;
 pub(crate) mod pending_actions;
 pub(crate) mod process;
+mod slow_disk;
 pub(crate) mod spaces;
+mod sync_timer;
 mod turn;
 
 use bytes::Bytes;
-use quorate_member::{LogToken, LogWrites};
+use quorate_member::{LogToken, LogWrite, LogWrites};
 use quorate_model_common::Spaces;
 use quorate_proto::{Answer, CommandError, Feature, Outcome, PeerMessage, Response, UnknownReason};
 use quorate_request::Span;
@@ -199,17 +202,20 @@ impl Host {
     /// Hands this event-loop iteration's log writes to the driver.
     pub(crate) fn give_to_log(&mut self, times: Times, writes: LogWrites) {
         let (shared, large) = writes.finish();
-        // The time that large writes take says little about the disk's health.
         if let Some(write) = shared {
-            self.health.log_given(write.0, times.mono_us);
-            self.turn.log_given(write.0);
-            self.out.log.push(write);
+            self.push_log_write(write, 0);
         }
         for write in large {
-            self.deadlines.large_write(&write.1, times.mono_us);
-            self.turn.log_given(write.0);
-            self.out.log.push(write);
+            let allowance_us = self.deadlines.large_write(&write.1, times.mono_us);
+            self.push_log_write(write, allowance_us);
         }
+    }
+
+    /// Hands one write to the driver. It may take `allowance_us` because of its size, however good the disk is.
+    fn push_log_write(&mut self, write: LogWrite, allowance_us: u64) {
+        self.health.syncs.given(write.0, allowance_us);
+        self.turn.log_given(write.0);
+        self.out.log.push(write);
     }
 
     pub(crate) fn free_buffers(&mut self) {

@@ -31,6 +31,10 @@ impl Turn {
         !self.dirty.is_empty() || !self.log_ops.is_empty()
     }
 
+    pub(super) fn has_log_ops(&self) -> bool {
+        !self.log_ops.is_empty()
+    }
+
     /// Numbers the rounds that confirm reads (R1).
     pub(crate) fn rounds(&mut self) -> &mut Rounds {
         &mut self.rounds

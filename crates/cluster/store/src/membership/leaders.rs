@@ -131,7 +131,7 @@ fn hand_over(host: &mut Host, shards: &mut Shards) -> Result<(), StoreError> {
         others.rotate_left(first);
         for (target, store) in others {
             if host.peers.is_up(store)
-                && !host.health.is_peer_unhealthy(store)
+                && (!host.health.is_peer_unhealthy(store) || relieves(host, host.id(), store))
                 && transfer(host, shards, at, target)?
             {
                 break;
@@ -139,6 +139,27 @@ fn hand_over(host: &mut Host, shards: &mut Shards) -> Result<(), StoreError> {
         }
     }
     Ok(())
+}
+
+/// Whether `to` is to take over from `from` even if it is slow or full: any disk that works is better than one that hangs.
+fn relieves(host: &Host, from: StoreId, to: StoreId) -> bool {
+    host.is_disk_hung(from) && !host.is_disk_hung(to)
+}
+
+/// Whether a replica takes the leadership that its leader offers. A store that stops or is not healthy refuses, since
+/// two such stores would hand it back and forth. The exceptions are leaders that cannot stay: one whose disk hangs, and
+/// one that is being removed from the shard.
+pub(crate) fn accepts_leadership(host: &Host, replica: &Replica) -> bool {
+    let voters = &replica.descriptor().conf_state.voters;
+    let is_leaving = replica
+        .raft
+        .leader()
+        .is_some_and(|leader| !voters.contains(&leader));
+    let is_needed = is_leaving && host.health.is_only_slow()
+        || replica
+            .leader_store()
+            .is_some_and(|from| relieves(host, from, host.id()));
+    !host.is_stopping() && (!host.health.is_unhealthy() || is_needed)
 }
 
 /// Hands a leadership to another store, as an operator has asked.

@@ -191,8 +191,14 @@ pub(crate) fn membership_tick(
             propose_change(host, shards, times, at, change, None)
         }
         Step::HandOver(voters) => {
+            // A disk may stay slow for good, and the change cannot end without a successor.
+            let has_choice = voters.iter().any(|id| is_fit_to_lead(host, shards, at, *id));
             for target in voters {
-                if is_fit_to_lead(host, shards, at, target) && transfer(host, shards, at, target)? {
+                let store = shards[at].descriptor().store_of(target);
+                let must_do = !has_choice && store.is_some_and(|store| host.health.is_peer_only_slow(store));
+                if (must_do || is_fit_to_lead(host, shards, at, target))
+                    && transfer(host, shards, at, target)?
+                {
                     break;
                 }
             }

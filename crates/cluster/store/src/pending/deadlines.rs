@@ -22,8 +22,8 @@ pub(crate) struct Deadlines {
 
 impl Deadlines {
     /// Extends deadlines for a large append to the log. Followers append it too, so the stores that forward requests do
-    /// the same.
-    pub(crate) fn large_write(&mut self, batch: &LogBatch, now_us: u64) {
+    /// the same. Returns the microseconds that it allows for the append.
+    pub(crate) fn large_write(&mut self, batch: &LogBatch, now_us: u64) -> u64 {
         let appended = batch.ops.iter().flat_map(|op| match op {
             LogOp::Append { entries, .. } => &entries[..],
             _ => &[],
@@ -31,6 +31,7 @@ impl Deadlines {
         let bytes: usize = appended.map(|entry| entry.payload.len()).sum();
         let takes_us = (bytes as u64 >> 20) * DELAY_US_MAX / MIB_MAX;
         self.held_up_until_us = (self.held_up_until_us.max(now_us) + takes_us).min(now_us + DELAY_US_MAX);
+        takes_us
     }
 
     /// Extends deadlines for an apply job that has run for `taken_us`. The leader's job for the same entries might take

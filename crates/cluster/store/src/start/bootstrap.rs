@@ -159,6 +159,7 @@ impl Bootstrap {
                 },
             });
         }
-        LogBatch { ops, sync: true }
+        let sync = !ops.is_empty();
+        LogBatch { ops, sync }
     }
 }

@@ -12,6 +12,7 @@ use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::pending_actions::Instruction;
 use crate::io::LeaseTiming;
+use crate::membership::leaders;
 use crate::membership::lifecycle::misdirected;
 use crate::model;
 use crate::pending::waiters::Waiter;
@@ -211,6 +212,7 @@ impl Store {
             }
             PeerMessage::ShardQuery { shard } => shards.tell(host, from, shard),
             PeerMessage::StoreHealth(health) => host.health.peer_reported(from, health, host.ticks()),
+            PeerMessage::DiskReport(report) => host.disk_reported(from, report),
             PeerMessage::Heartbeat(beat) => self.control.heartbeat(host, shards, times, from, &beat),
             PeerMessage::HeartbeatAnswer(answer) => {
                 self.control.heartbeat_answered(host, shards, times, from, answer);
@@ -368,9 +370,7 @@ fn is_ignored(host: &Host, times: Times, replica: &Replica, body: &MessageBody) 
                     times.mono_us,
                 )
         }
-        // A store that stops or is not healthy takes no leadership. Otherwise two stopping nodes would hand it back and
-        // forth.
-        MessageBody::TimeoutNow => host.is_stopping() || host.health.is_unhealthy(),
+        MessageBody::TimeoutNow => !leaders::accepts_leadership(host, replica),
         // Snapshots come in chunks. The message alone carries no data.
         MessageBody::Snapshot(_) => true,
         _ => false,

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use quorate_model_common::counts::KeyCounts;
 use quorate_model_common::sessions;
-use quorate_proto::{Answer, ControlQuery, Feature, Membership, SessionTotals};
+use quorate_proto::{Answer, ControlQuery, DiskReport, Feature, Membership, SessionTotals};
 use quorate_raft::{Entry, Index, ReplicaId, Role, Term};
 use quorate_request::Span;
 use quorate_storage::engine::{Engine, EngineError, Pair};
@@ -368,6 +368,13 @@ impl Store {
     #[must_use]
     pub fn health(&self) -> HealthStatus {
         self.host.health_status()
+    }
+
+    /// How fast this store's disk is, and those of the peers that have recently reported it. Every peer whose disk is
+    /// slow or hangs does.
+    pub fn disks(&self) -> impl Iterator<Item = (StoreId, DiskReport)> + '_ {
+        let health = &self.host.health;
+        std::iter::once((self.id(), health.disk())).chain(health.peer_disks())
     }
 
     /// Microseconds for which the state engine was asked to become durable and did not; `None` unless that is long.

@@ -58,7 +58,7 @@ impl Store {
         // Drain the queues first, so that requests that came back at their deadline are ended below.
         self.run_queues(times)?;
         let (host, shards) = (&mut self.host, &mut self.shards);
-        host.health_tick(times);
+        host.health_tick();
         model::bound_memory(shards.awake_mut().map(Replica::lend), host.ticks(), times.mono_us);
         self.requests
             .awaited_key_spaces()

@@ -154,7 +154,7 @@ impl Store {
     }
 
     pub(super) fn log_written(&mut self, times: Times, token: LogToken) -> Result<(), StoreError> {
-        self.host.health.log_written(token);
+        self.host.health.syncs.written(token);
         for nth in 0..self.shards.awake_indexes().len() {
             let at = self.shards.awake_indexes()[nth];
             if self.shards[at].raft.awaits_log() {
@@ -169,6 +169,11 @@ impl Store {
         Ok(())
     }
 
+    /// Tells how long a sync of this worker's log took (H2). Of those between two ticks, the longest is enough.
+    pub fn log_synced(&mut self, took_us: u64) {
+        self.host.health.syncs.synced(took_us);
+    }
+
     /// The log batch `token` went ahead of an older, larger one and is durable. For `shards`, all batches up to it are.
     /// [`Input::LogWritten`](crate::Input::LogWritten) follows when that is true for all shards.
     ///
@@ -176,7 +181,7 @@ impl Store {
     ///
     /// As [`Store::handle`].
     pub fn log_overtaken(&mut self, token: LogToken, shards: &[ShardId]) -> Result<(), StoreError> {
-        self.host.health.log_written(token);
+        self.host.health.syncs.overtaken(token);
         let times = Times::default();
         for shard in shards {
             if let Some(at) = self.shards.find(*shard) {

@@ -57,12 +57,12 @@ impl Store {
             .or(self.host.team.others()[FIRST_WORKER].replicas)
     }
 
-    /// How many shards have fewer replicas than they should, counting only those on this store and on connected ones.
-    /// In the shards that are led here, pending replicas do not count either. `None` until the controller has told how many there should be.
+    /// How many shards have fewer replicas than they should, counting only those on this store and on connected ones,
+    /// unless their disk hangs. In the shards that are led here, pending replicas do not count either. `None` until the controller has told how many there should be.
     #[must_use]
     pub fn under_replicated(&self) -> Option<u64> {
         let replicas = self.replicas()?;
-        let is_there = |store: StoreId| store == self.id() || self.host.peers.is_up(store);
+        let is_there = |store: StoreId| self.host.is_reachable(store) && !self.host.is_disk_hung(store);
         let own = self.shards.iter().map(|replica| {
             let of = replica.descriptor();
             let lags = |store| of.replica_on(store).is_some_and(|id| is_pending(replica, id));

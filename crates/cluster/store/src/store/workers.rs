@@ -28,10 +28,11 @@ impl Store {
             let host = &mut self.host;
             let condition = Condition {
                 version: host.version.in_force(),
-                is_late: host.health.is_late(),
+                sync_times: host.health.syncs.times(),
                 sends_snapshots: self.snapshots.is_sending(),
                 held_up_until_us: host.deadlines.held_up_until_us(),
                 is_full: host.health.is_full(),
+                disk: host.health.disk(),
                 replicas: self.control.replicas(),
                 copies: self.control.copies,
                 is_atomic: self.control.is_atomic(),
@@ -78,7 +79,7 @@ impl Store {
                 host.version.note(condition.version);
                 host.deadlines.hold_up_until(condition.held_up_until_us);
                 if message.from == FIRST_WORKER {
-                    host.health.note_full(condition.is_full);
+                    host.health.adopt(condition.is_full, condition.disk);
                     host.version.phase = condition.version_phase;
                     self.control.copies = condition.copies;
                     self.control.follow_atomic(condition.is_atomic);

@@ -123,7 +123,10 @@ impl Worker {
                     _ => None,
                 };
             }
-            PeerMessage::ShardInfo(_) | PeerMessage::StoreHealth(_) | PeerMessage::CoalescedHeartbeat(_) => {
+            PeerMessage::ShardInfo(_)
+            | PeerMessage::StoreHealth(_)
+            | PeerMessage::DiskReport(_)
+            | PeerMessage::CoalescedHeartbeat(_) => {
                 return None;
             }
         };

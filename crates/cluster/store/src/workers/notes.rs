@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use quorate_proto::{
-    Answer, Epoch, Order, Outcome, PeerMessage, Recovery, SessionTotals, ShardHeartbeat, Survivor, Topic,
-    UnsplittableSet, Users,
+    Answer, DiskReport, Epoch, Order, Outcome, PeerMessage, Recovery, SessionTotals, ShardHeartbeat,
+    Survivor, Topic, UnsplittableSet, Users,
 };
 use quorate_raft::{ReplicaId, Term};
 use quorate_storage::engine::BatchSeq;
@@ -90,17 +90,38 @@ pub(crate) enum Note {
 pub(crate) struct Condition {
     /// The cluster version, which the worker has already recorded in the engine.
     pub(crate) version: u16,
-    /// Whether a write to the worker's log is taking too long (H2).
-    pub(crate) is_late: bool,
+    /// The first worker judges the disk by these (H2).
+    pub(crate) sync_times: SyncTimes,
     pub(crate) sends_snapshots: bool,
     /// Until this time, large writes may delay other requests.
     pub(crate) held_up_until_us: u64,
     /// Whether the disk is full (H1). This field and the following ones are set only by the first worker.
     pub(crate) is_full: bool,
+    pub(crate) disk: DiskReport,
     pub(crate) replicas: Option<u8>,
     pub(crate) is_atomic: bool,
     pub(crate) version_phase: Phase,
     pub(crate) copies: quorate_proto::Copies,
+}
+
+/// How long the syncs of a worker's log take.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct SyncTimes {
+    /// The mean duration of syncs in the last round that had any. It is weighted by time, as clients experience it:
+    /// one long sync delays more writes than one short sync.
+    pub(crate) mean_us: u64,
+    /// For how long writes have been pending while the log completed none.
+    pub(crate) waited_us: u64,
+}
+
+impl SyncTimes {
+    /// The worse of each figure.
+    pub(crate) fn worst(self, other: Self) -> Self {
+        Self {
+            mean_us: self.mean_us.max(other.mean_us),
+            waited_us: self.waited_us.max(other.waited_us),
+        }
+    }
 }
 
 /// A worker's part of the store's heartbeats.

@@ -1,12 +1,13 @@
 //! What the driver (the server's event loop) lends a session (a connection's state) for each call: the node's view of
 //! the cluster, and the lists that collect the session's requests.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_api::Access;
 use quorate_model_redis::KeyEvents;
-use quorate_proto::Feature;
+use quorate_proto::{DiskReport, Feature};
 use quorate_random::scatter;
 use quorate_storage::{ClusterId, StoreId};
 use quorate_store::{ClientRequest, CodeCache, FastPath, RequestId, RouteMode, ShardRoute};
@@ -75,6 +76,8 @@ pub struct NodeView {
     pub leaders: Leaders,
     /// Every store of the cluster, sorted by id.
     pub stores: Vec<StoreInfo>,
+    /// How fast the disks are: this store's, and those of the peers that report it.
+    pub disks: BTreeMap<StoreId, DiskReport>,
     /// Whether the CLUSTER commands are answered outside cluster mode.
     pub answers_cluster_probes: bool,
     /// The CLIENT PAUSE that is in effect.

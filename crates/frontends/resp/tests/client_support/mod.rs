@@ -180,6 +180,7 @@ pub fn view(starts: &[u16]) -> NodeView {
         settings: Default::default(),
         routes: starts.iter().enumerate().map(route).collect(),
         stores: (1..=3).map(store).collect(),
+        disks: Default::default(),
         regions: Vec::new(),
         leaders: Default::default(),
         answers_cluster_probes: true,

@@ -65,7 +65,8 @@ impl<D: Disk> RaftLog<D> {
     /// further call fails (P2). A batch that leaves a gap in a shard's log is refused in the same way.
     pub fn write(&mut self, batch: &LogBatch) -> Result<(), LogError> {
         self.check_usable()?;
-        if batch.ops.is_empty() {
+        // An empty batch that is to be synced gets a frame, so that its sync measures the disk.
+        if batch.ops.is_empty() && !batch.sync {
             return Ok(());
         }
         let result = self.write_batch(batch);

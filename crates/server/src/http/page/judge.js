@@ -25,7 +25,9 @@ function survey(overview, told, registry) {
 }
 
 function surveyNodes({ node: here, version }, told, registry) {
-  const own = { store: here.store, version, ...here.addresses, connected: true, "free-bytes": here.disk_available_bytes, full: here.disk_full, slow: here.disk_slow };
+  const { disk_sync_us, disk_peers_sync_us, disk_recovers_in_s, disk_hung_s } = here;
+  const speed = here.disk_slow && { disk_sync_us, disk_peers_sync_us, disk_recovers_in_s, disk_hung_s };
+  const own = { ...speed, store: here.store, version, ...here.addresses, connected: true, "free-bytes": here.disk_available_bytes, full: here.disk_full, slow: here.disk_slow };
   const rows = new Map();
   for (const row of [...(told?.stores ?? registry.map(({ store, http, labels, service }) => ({ store, http, labels, service }))), ...here.peers, own]) {
     const before = rows.get(row.store);
@@ -34,12 +36,14 @@ function surveyNodes({ node: here, version }, told, registry) {
   const nodes = new Map();
   for (const [id, row] of rows) {
     if (row.service === "removed") continue;
-    const isUp = Boolean(row.connected) && row.state !== "down";
+    const hangs = row.disk_hung_s != null;
+    const isUp = Boolean(row.connected) && row.state !== "down" && !hangs;
     const states = [
+      [hangs, "bad", "disk hangs"],
       [row.state === "down", "bad", "down"],
       [!isUp, "bad", "out of reach"],
       [row.full, "warn", "disk full"],
-      [row.slow, "warn", "disk slow"],
+      [row.slow || row.disk_sync_us != null, "warn", "disk slow"],
       [row.service === "draining", "good", "draining"],
       [true, "good", "up"],
     ];
@@ -120,6 +124,16 @@ function zoneRisks(cluster) {
   });
 }
 
+/** The figures of the first node in this state, as a sentence and a space. Nodes of older releases give none. */
+function diskFigures(nodes, state) {
+  const node = nodes.find((node) => node.state === state && node.disk_sync_us != null);
+  if (!node) return "";
+  if (node.disk_hung_s != null) return `The disk of node ${node.id} has completed nothing for ${span(node.disk_hung_s)}. `;
+  if (node.disk_recovers_in_s != null) return `Node ${node.id} leads again if its disk stays healthy for ${span(node.disk_recovers_in_s)}. `;
+  const peers = node.disk_peers_sync_us == null ? "" : `, and ${micros(node.disk_peers_sync_us)} on the others`;
+  return `Syncs take ${micros(node.disk_sync_us)} on node ${node.id}${peers}. `;
+}
+
 const DISAGREE = "Nodes have different settings";
 
 /** What is wrong, worst first: level, fact, what to do, and the explanation's anchor. */
@@ -146,6 +160,7 @@ function findings(cluster, status, controllerError) {
   if (stuffed.length) add("bad", `${some(stuffed.length, "shard takes", "shards take")} no writes but deletes`, "Most of their disks are full.", "disk");
   for (const fault of here.disagreements) add("bad", DISAGREE, sentence(fault));
   ofNodes("down", "warn", "is down", "are down", "Start the process again, or replace the machine.", "node");
+  ofNodes("disk hangs", "warn", "has a disk that hangs", "have disks that hang", `${diskFigures(nodes, "disk hangs")}Repair it, or replace the machine.`, "disk");
   ofNodes("out of reach", "warn", "is out of reach", "are out of reach", "Look at the process, and at the network from here.", "node");
   const relayed = here.counters.peers_relayed;
   if (relayed) add("warn", `This node reaches ${some(relayed, "node")} only through another`, "Repair the network between their peer ports.", "node");
@@ -158,7 +173,7 @@ function findings(cluster, status, controllerError) {
   }
   for (const [fact, advice] of zoneRisks(cluster)) add("warn", fact, advice, "zone");
   ofNodes("disk full", "warn", "has a full disk", "have full disks", "Add space, or delete keys.", "disk");
-  ofNodes("disk slow", "warn", "has a slow disk", "have slow disks", "Look at what else uses it.", "disk");
+  ofNodes("disk slow", "warn", "has a slow disk", "have slow disks", `${diskFigures(nodes, "disk slow")}Look at what else uses it.`, "disk");
   if (controllerError?.status === 403) add("warn", "This user may not ask the controller", controllerError.message, "source");
   else if (controllerError) add("warn", "The controller does not answer", "Nothing is moved or replaced until most of its nodes are back.", "source");
   if (here.shards_behind) add("warn", `A follower is behind in ${some(here.shards_behind, "shard")} that this node leads`, "If that lasts, look at its disk and network.", "replica");

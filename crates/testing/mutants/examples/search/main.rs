@@ -20,6 +20,8 @@ use quorate_raft::mutants::activate;
 use quorate_sim::Profile;
 
 // The suites of the components, as they are; they expect their modules at the root.
+#[path = "../../../sim/tests/bad_disks.rs"]
+mod bad_disks;
 #[path = "../../../sim/tests/batches/mod.rs"]
 mod batches;
 #[path = "../../../../frontends/resp/tests/client_support/mod.rs"]
@@ -181,11 +183,14 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             3 => workers::use_an_old_worker_link(),
             _ => log_set::crash_at_each_step(),
         }),
-        "batches" | "databases" | "key-spaces" | "locks" | "recovery" | "scenes" | "schedulers"
-        | "timing" | "zones" => {
+        "bad-disks" | "batches" | "databases" | "key-spaces" | "locks" | "recovery" | "scenes"
+        | "schedulers" | "timing" | "zones" => {
             let mut result = Ok(());
             component(&mut || {
                 result = match seed % 4 {
+                    _ if suite == "bad-disks" => {
+                        bad_disks::SCENES[seed as usize % bad_disks::SCENES.len()](seed)
+                    }
                     _ if suite == "batches" => batches::run(seed),
                     _ if suite == "scenes" => scenes::run(seed),
                     _ if suite == "schedulers" => schedulers::half_look_down(seed),
@@ -245,6 +250,7 @@ fn seeds(options: &Options, suite: &str) -> u64 {
         "follower-scenes" => 2,
         "health" => store::health::SCENES.len() as u64,
         "timing" => 3,
+        "bad-disks" => bad_disks::SCENES.len() as u64,
         "workers" => 5,
         "databases" | "zones" => 20,
         "batches" => 2 * batches::all().len() as u64,

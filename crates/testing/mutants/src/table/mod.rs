@@ -4,6 +4,7 @@
 mod applies;
 mod arrival_order;
 mod backlog;
+mod bad_disks;
 mod batches;
 mod clients;
 mod consensus;
@@ -40,6 +41,7 @@ mod zones;
 
 /// The suites that are no profile of the simulator:
 ///
+/// - `bad-disks`: disks that are slow or hang, `crates/testing/sim/tests/bad_disks.rs`
 /// - `batches`: races of transactions over shards, `crates/testing/sim/tests/batches`
 /// - `core`: groups of bare Raft cores that also change members, `crates/raft/tests/safety`
 /// - `health`: which replicas count as current, and whether a node may stop, `crates/cluster/store/tests/store/health.rs`
@@ -56,7 +58,8 @@ mod zones;
 /// - `timing`: a node with other timing than the rest, `crates/testing/sim/tests/timing.rs`
 /// - `workers`: a store's workers and their logs, `crates/testing/sim/tests/workers.rs` and `crates/replication/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/testing/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 17] = [
+pub const COMPONENT_SUITES: [&str; 18] = [
+    "bad-disks",
     "batches",
     "core",
     "databases",
@@ -131,6 +134,7 @@ pub fn mutants() -> Vec<Mutant> {
         holds::MUTANTS,
         backlog::MUTANTS,
         health::MUTANTS,
+        bad_disks::MUTANTS,
         batches::MUTANTS,
         one_shard::MUTANTS,
         workers::MUTANTS,

@@ -37,6 +37,8 @@ pub(crate) struct Disks {
     pub(crate) is_formatted: bool,
     /// A slowdown factor, and the time at which it ends.
     pub(crate) slow: (u64, u64),
+    /// Microseconds that are added to each sync of the log, and the time at which that ends.
+    pub(crate) delay: (u64, u64),
     /// No I/O completes before this time.
     pub(crate) stalled_until_us: u64,
     /// The time at which the last I/O that was slowed or stalled completes.
@@ -58,6 +60,7 @@ impl Disks {
             engine: ModelDisk::new(),
             is_formatted: false,
             slow: (1, 0),
+            delay: (0, 0),
             stalled_until_us: 0,
             late_until_us: 0,
             full_until_us: 0,
@@ -97,6 +100,7 @@ impl Disks {
     pub(crate) fn recover(&mut self) {
         self.disarm();
         self.slow = (1, 0);
+        self.delay = (0, 0);
         self.stalled_until_us = 0;
         self.full_until_us = 0;
         self.log.set_capacity(u64::MAX);
@@ -135,7 +139,9 @@ impl Disks {
 
     /// Whether the disks have their normal speed, and all delayed I/O has completed.
     pub(crate) fn are_good(&self, now_us: u64) -> bool {
-        now_us >= self.slow.1 && now_us >= self.stalled_until_us && now_us >= self.late_until_us
+        now_us >= self.slow.1.max(self.delay.1)
+            && now_us >= self.stalled_until_us
+            && now_us >= self.late_until_us
     }
 
     /// The end of the current stall, if there is one.
@@ -164,7 +170,12 @@ impl Disks {
         let (disk, bulk) = (&sim.plan.disk, &sim.plan.bulk);
         let bytes = std::mem::take(&mut self.unsynced_bytes);
         let usual = sim.rng.range(disk.sync_us_min, disk.sync_us_max) + bulk.takes_us(bytes);
-        usual * self.slowness(sim.now_us)
+        let mut takes_us = usual * self.slowness(sim.now_us);
+        if sim.now_us < self.delay.1 {
+            takes_us += self.delay.0;
+            self.late_until_us = self.late_until_us.max(sim.now_us + takes_us);
+        }
+        takes_us
     }
 
     /// Begins to make the engine durable, and returns how long that takes.

@@ -78,7 +78,7 @@ pub(crate) enum Due {
     /// A tick, or a descheduled worker may run again.
     Tick,
     /// A log sync ends.
-    Synced { worker: usize },
+    Synced { worker: usize, began_us: u64 },
     /// The engine has become durable.
     Durable { worker: usize, up_to: BatchSeq },
     /// Housekeeping of the log.

@@ -40,6 +40,7 @@ impl Passing<'_> {
             PeerMessage::ShardQuery { shard } => Some(*shard),
             PeerMessage::Response(_)
             | PeerMessage::StoreHealth(_)
+            | PeerMessage::DiskReport(_)
             | PeerMessage::Heartbeat(_)
             | PeerMessage::HeartbeatAnswer(_)
             | PeerMessage::Clients(_)
@@ -175,7 +176,7 @@ impl MessageKind {
             PeerMessage::ShardInfo(_) => MessageKind::ShardInfo,
             PeerMessage::ShardQuery { .. } => MessageKind::ShardQuery,
             PeerMessage::TermAnswer(_) => MessageKind::TermAnswer,
-            PeerMessage::StoreHealth(_) => MessageKind::StoreHealth,
+            PeerMessage::StoreHealth(_) | PeerMessage::DiskReport(_) => MessageKind::StoreHealth,
             PeerMessage::Heartbeat(_) => MessageKind::StoreHeartbeat,
             PeerMessage::HeartbeatAnswer(_) => MessageKind::StoreHeartbeatAnswer,
             PeerMessage::Survivors(_) => MessageKind::Survivors,

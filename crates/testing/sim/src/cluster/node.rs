@@ -6,7 +6,7 @@ use quorate_proto::{CLUSTER_VERSION_MAX, Feature, Service, SessionTotals};
 use quorate_storage::disk::SimDisk;
 use quorate_storage::engine::ModelDisk;
 use quorate_storage::{Identity, Incarnation, ShardId, StoreId};
-use quorate_store::{Bootstrap, Input, ReplicaStatus};
+use quorate_store::{Bootstrap, HealthStatus, Input, ReplicaStatus};
 
 use super::clock::Clock;
 use super::damage::Damage;
@@ -372,7 +372,8 @@ impl Node {
 
     fn begin_sync(&mut self, sim: &mut Sim, worker: usize) {
         let takes_us = self.disks.sync_us(sim);
-        self.later(sim, takes_us, Due::Synced { worker });
+        let began_us = sim.now_us;
+        self.later(sim, takes_us, Due::Synced { worker, began_us });
     }
 
     /// Delivers a timer or I/O completion. I/O is postponed while the disks are stalled.
@@ -388,8 +389,8 @@ impl Node {
         };
         match what {
             Due::Tick => self.wake(sim),
-            Due::Synced { worker } => {
-                let again = process.workers[worker].synced()?;
+            Due::Synced { worker, began_us } => {
+                let again = process.workers[worker].synced(sim.now_us - began_us)?;
                 self.wake(sim);
                 if again {
                     self.begin_sync(sim, worker);
@@ -418,7 +419,9 @@ impl Node {
                     worker.maintain()?;
                 }
                 let available_bytes = self.disks.available(sim, process.first().engine());
-                let is_full = process.first().health().is_full;
+                let HealthStatus { is_full, disk, .. } = process.first().health();
+                sim.counts.seen_slow += u64::from(disk.is_slow());
+                sim.counts.seen_hung += u64::from(disk.hung_ms().is_some());
                 sim.counts.filled += u64::from(!is_full && available_bytes < sim.plan.store.low_space_bytes);
                 if available_bytes < u64::MAX || is_full {
                     self.input(sim, Input::DiskSpace { available_bytes });

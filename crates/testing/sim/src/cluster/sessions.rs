@@ -282,6 +282,7 @@ fn view_of(identity: Identity, machines: u64, secret: u64) -> NodeView {
         answers_cluster_probes: true,
         pause: None,
         stores: (1..=machines).map(store_info).collect(),
+        disks: Default::default(),
         stats: Default::default(),
         config: ClientLimits::default(),
         settings: Default::default(),

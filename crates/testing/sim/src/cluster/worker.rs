@@ -304,11 +304,12 @@ impl Worker {
     }
 
     /// Completes the log sync in progress. Returns whether another one begins.
-    pub(super) fn synced(&mut self) -> Result<bool, Stop> {
+    pub(super) fn synced(&mut self, took_us: u64) -> Result<bool, Stop> {
         let Some(durable) = self.syncing.take() else {
             return Ok(false);
         };
         self.log.sync()?;
+        self.store.log_synced(took_us);
         let mut newest = None;
         for durable in durable {
             match durable {

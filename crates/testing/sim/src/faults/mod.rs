@@ -216,9 +216,16 @@ impl Faults {
                 let for_us = self.lasts_us(cluster);
                 cluster.nodes[node].pause_machine(&mut cluster.sim, for_us);
             }
+            Fault::SlowDisk if self.rng.one_in(3) => {
+                let delay_us = self.rng.range_log(60_000, 1_000_000);
+                cluster.nodes[node].disks.delay = (delay_us, now_us + self.disk_fails_for_us());
+            }
             Fault::SlowDisk => {
                 let factor = self.rng.range_log(2, 100);
                 cluster.nodes[node].disks.slow = (factor, now_us + self.lasts_us(cluster));
+            }
+            Fault::StallDisk if self.rng.one_in(6) => {
+                cluster.nodes[node].disks.stalled_until_us = now_us + self.disk_fails_for_us();
             }
             Fault::StallDisk => {
                 cluster.nodes[node].disks.stalled_until_us = now_us + self.lasts_us(cluster);
@@ -312,6 +319,11 @@ impl Faults {
     fn lasts_us(&mut self, cluster: &Cluster) -> u64 {
         let most = longest_us(cluster);
         self.rng.range_log(most / 80, most)
+    }
+
+    /// A time that is long enough for a store to conclude that its disk is slow or hangs (H2, H4).
+    fn disk_fails_for_us(&mut self) -> u64 {
+        self.rng.range(5_000_000, 15_000_000)
     }
 
     fn forward_or_back(&mut self, by: i64) -> i64 {

@@ -161,6 +161,7 @@ fn version_of(message: &PeerMessage) -> u16 {
         PeerMessage::CoalescedHeartbeat(_) => Some(Feature::Sleep),
         PeerMessage::RecoverWithout { .. } => Some(Feature::RepairAfterChanges),
         PeerMessage::Circuit(_) => Some(Feature::Relays),
+        PeerMessage::DiskReport(_) => Some(Feature::DiskHealth),
         other if is_of_first_release(other) => None,
         _ => return CLUSTER_VERSION_MAX,
     };

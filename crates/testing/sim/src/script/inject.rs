@@ -127,6 +127,11 @@ impl World {
         self.cluster.nodes[node].disks.slow = (factor, self.now_us() + for_us);
     }
 
+    /// Adds `delay_us` to each sync of a node's log for a while.
+    pub fn delay_syncs(&mut self, node: usize, delay_us: u64, for_us: u64) {
+        self.cluster.nodes[node].disks.delay = (delay_us, self.now_us() + for_us);
+    }
+
     /// Makes lookups of keys with this suffix panic on all nodes. Unlike other panics in a request, these fail no
     /// check.
     pub fn panic_at_reads_of(&mut self, ending: Option<&'static [u8]>) {

@@ -292,6 +292,12 @@ impl World {
         })
     }
 
+    /// The store of a node's first worker, which reports for the whole node. `None` while the node is down.
+    #[must_use]
+    pub fn first_worker(&self, node: usize) -> Option<&quorate_store::Store> {
+        Some(self.cluster.nodes[node].process.as_ref()?.first())
+    }
+
     /// Messages between two nodes so far, in one direction; bytes are counted once [`World::count_bytes`] was
     /// called.
     #[must_use]

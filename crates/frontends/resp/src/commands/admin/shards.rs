@@ -3,7 +3,7 @@
 //! Any node accepts these commands and forwards them to the shard's leader, whatever the mode of the connection.
 
 use quorate_api::arguments;
-use quorate_proto::{ControlCommand, Feature, ForwardBody, Manage, Op, Unsplittable};
+use quorate_proto::{ControlCommand, DiskReport, Feature, ForwardBody, Manage, Op, Unsplittable};
 use quorate_request::{DATABASES, DATABASES_SLOT};
 use quorate_store::Target;
 use quorate_store::rsm::CONTROLLER;
@@ -145,7 +145,7 @@ fn send(session: &mut ClientSession, shard: &[u8], change: Manage, ctx: &mut Cli
 }
 
 /// QUORATE STORES: for each store its id and addresses, whether this node is connected to it, and how many shards it
-/// holds and leads as far as this node knows. Shard 0 is not counted.
+/// holds and leads as far as this node knows. Shard 0 is not counted. A store with a slow disk has its figures too.
 pub(crate) fn stores(session: &mut ClientSession, args: &Args, ctx: &ClientContext<'_>) -> Handled {
     if args.len() != 2 {
         return Err(Failure::Arity("quorate|stores"));
@@ -156,7 +156,8 @@ pub(crate) fn stores(session: &mut ClientSession, args: &Args, ctx: &ClientConte
         for info in stores {
             let holds = routes.clone().filter(|route| route.stores.contains(&info.id));
             let leads = routes.clone().filter(|route| route.leader == Some(info.id));
-            writer.map(7 + usize::from(info.is_relayed));
+            let disk = ctx.node.disks.get(&info.id).map(slow_disk).unwrap_or_default();
+            writer.map(7 + usize::from(info.is_relayed) + disk.len());
             writer.bulk(b"store");
             writer.int(info.id.0 as i64);
             writer.bulk(b"host");
@@ -175,7 +176,24 @@ pub(crate) fn stores(session: &mut ClientSession, args: &Args, ctx: &ClientConte
                 writer.bulk(b"relayed");
                 writer.int(1);
             }
+            for (name, value) in disk {
+                writer.bulk(name.as_bytes());
+                writer.int(value as i64);
+            }
         }
     });
     Ok(())
+}
+
+/// The fields that describe a disk which is slow or hangs. Any other has none.
+fn slow_disk(report: &DiskReport) -> Vec<(&'static str, u64)> {
+    let fields = [
+        ("slow", Some(1)),
+        ("sync-us", Some(report.sync_us)),
+        ("peers-sync-us", report.peers_sync_us),
+        ("recovers-in-ms", report.recovers_in_ms()),
+        ("hung-ms", report.hung_ms()),
+    ];
+    let shown = fields.into_iter().filter(|_| report.is_slow());
+    shown.filter_map(|(name, value)| Some((name, value?))).collect()
 }
