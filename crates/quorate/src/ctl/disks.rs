@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use super::rows::{Fields as _, Row, ids};
-use super::table::{subject, time};
+use super::rows::{Fields as _, Row, absent, ids};
+use super::table::{Format, subject, time};
 
 /// The fields that `QUORATE STORES` has for a store whose disk is slow or hangs.
 const FIELDS: [&str; 5] = ["slow", "sync-us", "peers-sync-us", "recovers-in-ms", "hung-ms"];
@@ -32,14 +32,21 @@ pub(super) fn hung(stores: &[Row]) -> BTreeSet<u64> {
     })
 }
 
-/// The remark in the table of stores, if the disk is slow or hangs.
-pub(super) fn remark(store: &Row) -> Option<String> {
+/// The remark in the table of stores, if the disk is slow or hangs. Only the wide table has room for the figures.
+pub(super) fn remark(store: &Row, format: Format) -> Option<String> {
     let state = match store.number("slow") {
         _ if hangs(store) => "disk HANGS",
         Some(1) => "disk slow",
         _ => return None,
     };
-    Some(figures(store).map_or(state.to_owned(), |figures| format!("{state} ({figures})")))
+    let figures = figures(store).filter(|_| format == Format::Wide);
+    Some(figures.map_or(state.to_owned(), |figures| format!("{state} ({figures})")))
+}
+
+/// The lines about all disks that hang or are slow.
+pub(super) fn notes(stores: &[Row]) -> Vec<String> {
+    let slow = &ids(stores, "store", |store| store.number("slow") == Some(1)) - &absent(stores);
+    Vec::from_iter(hanging(stores).into_iter().chain(slowness(stores, &slow)))
 }
 
 /// A line about the disks that hang, if any does.
@@ -104,7 +111,7 @@ fn sync_time(us: u64) -> String {
 mod tests {
     use serde_json::json;
 
-    use super::super::rows::{absent, row};
+    use super::super::rows::row;
     use super::*;
 
     #[test]
@@ -118,7 +125,9 @@ mod tests {
         ];
         add_figures(&mut stores, &of_node.map(row));
         assert_eq!(
-            stores.each_ref().map(|store| remark(store).unwrap_or_default()),
+            stores
+                .each_ref()
+                .map(|store| remark(store, Format::Wide).unwrap_or_default()),
             [
                 "",
                 "disk slow (syncs take 151 ms, 1.2 ms on other stores)",

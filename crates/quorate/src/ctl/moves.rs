@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::disks;
-use super::rows::{Fields as _, Row, ids, print_json, rows, shard_map, stores_of_node, unknown_slots};
+use super::rows::{Fields as _, Row, print_json, rows, shard_map, stores_of_node, unknown_slots};
 use super::shortage;
 use super::table::{self, Format, Line, cell, counted, list, size};
 use super::wait::{Waiting, is_interactive};
@@ -75,12 +75,7 @@ pub(super) fn print(target: &Target, format: Format) -> Result<(), Failure> {
         (false, Some(lacking)) => println!("{lacking}"),
         (false, None) => {}
     }
-    let stores = stores_of_node(target).unwrap_or_default();
-    let slow = ids(&stores, "store", |store| store.number("slow") == Some(1));
-    for line in disks::hanging(&stores)
-        .into_iter()
-        .chain(disks::slowness(&stores, &slow))
-    {
+    for line in disks::notes(&stores_of_node(target).unwrap_or_default()) {
         println!("{line}");
     }
     Ok(())

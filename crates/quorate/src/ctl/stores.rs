@@ -33,7 +33,11 @@ pub(super) fn print_all(target: &Target, format: Format) -> Result<(), Failure> 
     rows::uncount_keyless(&mut stores, &shards);
     let stores = rows::with_unregistered(target, stores);
     let waiting = config.as_ref().map(|config| ungrouped(&stores, config));
+    let bad_disks = disks::notes(&stores);
     print!("{}", text(stores, &config.unwrap_or_default(), format));
+    for note in bad_disks {
+        eprintln!("quorate: {note}");
+    }
     if let Some(waiting) = waiting.filter(|waiting| !waiting.is_empty())
         && let Some(capacity) = Capacity::ask(target)
     {
@@ -157,7 +161,7 @@ fn line(store: &Row, config: &Row, format: Format) -> Line {
     let all = [
         silence.map(|ms| format!("silent for {}", time(ms))),
         some("full").map(|_| "disk FULL".to_owned()),
-        disks::remark(store),
+        disks::remark(store, format),
         (service == "draining").then(|| "draining".to_owned()),
         some("learners").map(|count| format!("{count} changing")),
         (behind > 0 && state == "up").then(|| format!("{behind} behind")),
