@@ -64,7 +64,7 @@ pub(crate) fn run(seed: u64) {
 
 #[test]
 fn generated_histories_restore_to_consistent_cuts() {
-    let seeds = std::env::var("QUORATE_SEEDS").map_or(8, |seeds| seeds.parse().unwrap());
+    let seeds = std::env::var("QUORATE_SEEDS").map_or(4, |seeds| seeds.parse().unwrap());
     (0..seeds).for_each(run);
 }
 

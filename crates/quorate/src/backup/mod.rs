@@ -10,6 +10,7 @@
 //! | `take`, `restore` | make a file from a cluster, and the reverse |
 //! | `ordered` | reads and restores the ordered key spaces |
 //! | `partial` | restores some keys into a cluster that has others |
+//! | `replayed` | makes a backup from an archive |
 //! | `users`, `functions` | read and restore the users, and the libraries of functions |
 //! | `destination` | where a backup is written until it is whole |
 //! | `pace`, `report` | the rate limit and the progress bar; what is printed at the end |
@@ -22,6 +23,7 @@ mod functions;
 mod ordered;
 mod pace;
 mod partial;
+mod replayed;
 mod report;
 mod restore;
 mod snapshot;
@@ -41,6 +43,7 @@ use std::time::Instant;
 use clap::{Args, Subcommand};
 use quorate_server::config::ByteSize;
 
+use crate::archive::S3Args;
 use crate::cli::{Failure, UNKNOWN};
 use crate::kv::Target;
 use crate::migrate::Existing;
@@ -77,10 +80,12 @@ pub struct BackupArgs {
 
 #[derive(Subcommand, Debug)]
 enum BackupCommand {
-    /// Check that a backup is whole and undamaged, and say what it holds; needs no cluster
+    /// Check that a backup or an archive is whole and undamaged, and say what it holds; needs no cluster
     Verify {
-        /// The backup, or - for standard input
+        /// The backup, or - for standard input; or an archive: a directory, or s3://BUCKET/PREFIX
         file: PathBuf,
+        #[command(flatten)]
+        s3: S3Args,
     },
 }
 
@@ -94,8 +99,12 @@ enum BackupCommand {
                   backup; 5 all but what was named as left out."
 )]
 pub struct RestoreArgs {
-    /// The backup, or - for standard input. A file is verified before anything is written
+    /// The backup, or - for standard input; or an archive: a directory, or s3://BUCKET/PREFIX. All but a pipe is verified
+    /// before anything is written
     file: PathBuf,
+    /// Restore the archive's last moment before this time, such as 2027-03-01T14:05:00+01:00 [default: its newest time]
+    #[arg(long, value_name = "TIME", value_parser = replayed::parse_time)]
+    at: Option<u64>,
     /// First delete all keys of the ordered key spaces, or of the one that --key-space names
     #[arg(long, conflicts_with_all = ["database", "into", "patterns", "existing", "dry_run", "users", "functions"])]
     replace_ordered: bool,
@@ -109,6 +118,8 @@ pub struct RestoreArgs {
     users: bool,
     #[command(flatten)]
     common: Common,
+    #[command(flatten)]
+    s3: S3Args,
 }
 
 #[derive(Args, Debug)]
@@ -135,7 +146,10 @@ pub fn backup(args: BackupArgs) -> Result<(), Failure> {
     let (begun, Common { rate, json, target }) = (Instant::now(), args.common);
     let path = match (args.command, args.file) {
         (None, Some(path)) => path,
-        (Some(BackupCommand::Verify { file }), None) => {
+        (Some(BackupCommand::Verify { file, s3 }), None) => {
+            if let Some(archive) = s3.open(&file)? {
+                return crate::archive::verify(&archive, json);
+            }
             let report = verify(&open(&file)?, &file)?;
             println!("{}", report.text("verified", begun, json));
             return Ok(());
@@ -173,11 +187,32 @@ pub fn backup(args: BackupArgs) -> Result<(), Failure> {
 /// Restores a backup into an empty cluster, or a part of it into any.
 pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
     let (begun, path) = (Instant::now(), args.file);
-    let mut file = open(&path)?;
+    let mut file = match (args.s3.open(&path)?, args.at) {
+        (Some(archive), at) => {
+            if !(args.users || args.functions || args.selection.is_given()) {
+                // The replay may take long.
+                block_on(async {
+                    restore::check_empty(&Cluster::connect(&args.common.target).await?).await
+                })?;
+            }
+            replayed::backup(&archive, at, args.common.json)?
+        }
+        (None, None) => open(&path)?,
+        (None, Some(_)) => {
+            open(&path)?;
+            return Err(Failure::usage(
+                "--at needs an archive; a backup has only one moment",
+            ));
+        }
+    };
     if args.users {
         let dump = verify(&file, &path)?.users;
-        let dump =
-            dump.ok_or_else(|| about(&path, "it has no users; `quorate backup --users` includes them"))?;
+        let dump = dump.ok_or_else(|| {
+            about(
+                &path,
+                "it has no users; `quorate backup --users` and `quorate archive --users` include them",
+            )
+        })?;
         return block_on(users::restore(&dump, args.selection.existing, &args.common));
     }
     if args.functions {

@@ -1,6 +1,7 @@
 //! Backup and restore on real processes.
 
 mod apart;
+mod at_a_time;
 mod key_space;
 mod ordered;
 mod partial;

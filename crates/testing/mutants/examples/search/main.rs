@@ -67,6 +67,13 @@ mod own_answers;
 #[path = "../../../../raft/tests/safety/properties.rs"]
 #[allow(dead_code, reason = "its tests are not compiled here")]
 mod properties;
+#[path = "../../../../archive/tests/replay"]
+#[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
+mod restores {
+    pub(crate) mod cuts;
+    mod workload;
+    mod world;
+}
 #[path = "../../../../raft/tests/rng.rs"]
 #[allow(dead_code, reason = "other tests use the rest")]
 mod rng;
@@ -167,6 +174,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
         "log" => component(&mut || {
             log_power_loss::run(seed);
         }),
+        "restores" => component(&mut || restores::cuts::run(seed)),
         "sentinel" => component(&mut || sentinel_election::run(seed)),
         "sessions" => component(&mut || {
             session_streams::run(seed);

@@ -27,6 +27,7 @@ mod placement;
 mod queues;
 mod read_jobs;
 mod recovery;
+mod restores;
 mod scripts;
 mod sentinel;
 mod shards;
@@ -51,6 +52,7 @@ mod zones;
 /// - `locks`: pushed commits, rollbacks without keys and deadlocks, `crates/testing/sim/tests/lab/locks.rs`
 /// - `log`: the Raft log on a disk that loses power, `crates/replication/storage/tests/log_power_loss.rs`
 /// - `recovery`: shards that lost their majority for ever, `crates/testing/sim/tests/lab/lost_majority.rs` and `left_behind.rs`
+/// - `restores`: archives of generated histories, restored to many times, `crates/archive/tests/replay`
 /// - `scenes`: races of scripts, waits, messages and watches, `crates/testing/sim/tests/queues`
 /// - `schedulers`: most stores are down for long, `crates/testing/sim/tests/lab/schedulers.rs`
 /// - `sentinel`: the election of the Sentinels' master, `crates/frontends/resp/tests/sentinel_election.rs`
@@ -58,7 +60,7 @@ mod zones;
 /// - `timing`: a node with other timing than the rest, `crates/testing/sim/tests/timing.rs`
 /// - `workers`: a store's workers and their logs, `crates/testing/sim/tests/workers.rs` and `crates/replication/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/testing/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 18] = [
+pub const COMPONENT_SUITES: [&str; 19] = [
     "bad-disks",
     "batches",
     "core",
@@ -70,6 +72,7 @@ pub const COMPONENT_SUITES: [&str; 18] = [
     "locks",
     "log",
     "recovery",
+    "restores",
     "scenes",
     "schedulers",
     "sentinel",
@@ -141,6 +144,7 @@ pub fn mutants() -> Vec<Mutant> {
         sleep::MUTANTS,
         zones::MUTANTS,
         links::MUTANTS,
+        restores::MUTANTS,
         scripts::MUTANTS,
         sentinel::MUTANTS,
     ]

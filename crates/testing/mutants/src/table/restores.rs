@@ -1,0 +1,78 @@
+//! The cut of a restore to a time (rules Y).
+
+use super::Mutant;
+
+const CHECK: &str = "a restore is a consistent cut at its time";
+
+pub(super) const MUTANTS: &[Mutant] = &[
+    Mutant {
+        area: "restores",
+        name: "cut-trusts-a-fast-clock",
+        breaks: "Y2: an entry that was archived before the time is left out because of its stamp",
+        suite: "restores",
+        check: CHECK,
+        file: "crates/archive/src/replay/cut.rs",
+        original: "`run.round > bounds.before` && time_ms",
+        replacement: "true",
+    },
+    Mutant {
+        area: "restores",
+        name: "cut-trusts-a-slow-clock",
+        breaks: "Y2: an entry that was written after the time is restored because of its stamp",
+        suite: "restores",
+        check: CHECK,
+        file: "crates/archive/src/replay/cut.rs",
+        original: "if `run.round > bounds.after` ||",
+        replacement: "false",
+    },
+    Mutant {
+        area: "restores",
+        name: "cut-ignores-a-late-prepare",
+        breaks: "Y3: a batch is restored although one of its Prepares lies beyond the cut",
+        suite: "restores",
+        check: CHECK,
+        file: "crates/archive/src/replay/batches.rs",
+        original: "Op::Prepare(prepare) if `!cut.has(shard, index)` &&",
+        replacement: "false",
+    },
+    Mutant {
+        area: "restores",
+        name: "cut-keeps-a-finish",
+        breaks: "Y3: a shard applies the Finish of a batch that is left out",
+        suite: "restores",
+        check: CHECK,
+        file: "crates/archive/src/replay/batches.rs",
+        original: "|(batch, ..)| `is_absent(batch)`",
+        replacement: "false",
+    },
+    Mutant {
+        area: "restores",
+        name: "cut-drops-a-prepared-batch",
+        breaks: "Y3: a committed batch is not finished in a shard that has only prepared it",
+        suite: "restores",
+        check: CHECK,
+        file: "crates/archive/src/replay/batches.rs",
+        original: "if `self.0.contains(&prepare.batch)` { let finish",
+        replacement: "false",
+    },
+    Mutant {
+        area: "restores",
+        name: "cut-ignores-a-late-prewrite",
+        breaks: "Y4: a transaction is restored although one of its prewrites lies beyond the cut",
+        suite: "restores",
+        check: CHECK,
+        file: "crates/archive/src/replay/percolator.rs",
+        original: "|_| `open.lacks_prewrite`",
+        replacement: "false",
+    },
+    Mutant {
+        area: "restores",
+        name: "cut-asks-only-the-primary",
+        breaks: "Y4: a transaction is rolled back although the cut has the commit of a secondary key",
+        suite: "restores",
+        check: CHECK,
+        file: "crates/archive/src/replay/percolator.rs",
+        original: "Standing::Absent => `open.commit_ts_within`,",
+        replacement: "None",
+    },
+];
