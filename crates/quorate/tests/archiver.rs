@@ -90,8 +90,11 @@ fn an_archiver_stops_resumes_and_recovers_from_damage_with_new_bases() {
     );
 
     let archiver = Archiver::start(&cluster, &destination, &["--new-bases"]);
+    let renewed = verified(&cluster, &destination, |report| report["checkpoints"] == 2);
+    // The new checkpoint has times of its own only some rounds later.
+    let pieces = renewed["pieces"].as_u64().unwrap() + 3;
     let second = verified(&cluster, &destination, |report| {
-        report["checkpoints"] == 2 && report["pieces"].as_u64() > Some(6)
+        report["pieces"].as_u64() >= Some(pieces)
     });
     assert_eq!(archiver.terminate(), Some(0));
     assert_eq!(second["times"].as_array().unwrap().len(), 1, "{second}");
