@@ -313,7 +313,8 @@ impl Node {
         sim.counts.turns += 1;
         let times = self.clock.times(sim.now_us);
         let process = self.process.as_mut()?;
-        let turn = match process.run_circuits(times, &self.disks.engine, &sim.plan) {
+        let options_of = |store| sim.plan.store_of(node_of(store));
+        let turn = match process.run_circuits(times, &self.disks.engine, options_of) {
             Ok(()) => process.turn(times, sim.plan.timing_of(self.at).tick_us),
             Err(stop) => Turn {
                 mono_us: times.mono_us,

@@ -21,12 +21,10 @@ use quorate_store::{
 };
 use quorate_transport::PeerEvent;
 
-use super::node::node_of;
 use super::relaying::Relaying;
 use super::sessions::{Arrival, Sessions};
 use super::turn::{Connection, Stop, Turn};
 use super::worker::{ROUNDS_MAX, Worker};
-use crate::plan::Plan;
 use crate::rng::Rng;
 
 /// A worker is descheduled in one of this many turns.
@@ -223,9 +221,14 @@ impl Process {
         }
     }
 
-    /// Runs the relay logic before a turn. `plan` gives a peer's settings, which the server reads from its
+    /// Runs the relay logic before a turn. `options_of` gives a peer's settings, which the server reads from its
     /// handshake.
-    pub(crate) fn run_circuits(&mut self, times: Times, disk: &ModelDisk, plan: &Plan) -> Result<(), Stop> {
+    pub(crate) fn run_circuits(
+        &mut self,
+        times: Times,
+        disk: &ModelDisk,
+        options_of: impl Fn(StoreId) -> StoreOptions,
+    ) -> Result<(), Stop> {
         let (first, mut stop) = (&mut self.workers[0].store, None);
         let tick_at_us = (times.mono_us >= self.next_tick_us).then_some(times.mono_us);
         let events = self.relaying.run(tick_at_us, |peer| {
@@ -240,8 +243,8 @@ impl Process {
                 PeerEvent::Up { store, version, .. } => Input::RelayedPeerUp {
                     store,
                     version,
-                    timing: Some(plan.timing_of(node_of(store))),
-                    holds_upgrades: plan.holds_upgrades(node_of(store)),
+                    timing: Some(options_of(store).lease_timing()),
+                    holds_upgrades: options_of(store).hold_upgrades,
                 },
                 PeerEvent::Down { store } => Input::PeerDown { store },
                 PeerEvent::Message { from, message } => Input::Peer { from, message },
