@@ -28,6 +28,9 @@ pub(crate) struct Transfer {
     accounts: [String; 2],
 }
 
+/// The keys and values that a transfer writes for one account: its balance, and a receipt.
+type Writes = [(String, String); 2];
+
 /// A step of a transfer.
 enum Step {
     /// An entry for the shard that has this address.
@@ -188,8 +191,8 @@ impl Workload {
         }
     }
 
-    /// Begins a transfer, unless an account is busy. Returns its index, and for each account the keys and values to write.
-    fn begin(&mut self, is_txn: bool) -> Option<(usize, [[(String, String); 2]; 2])> {
+    /// Begins a transfer, unless an account is busy. Returns its index and its writes.
+    fn begin(&mut self, is_txn: bool) -> Option<(usize, [Writes; 2])> {
         let (number, prefix) = (self.transfers.len(), if is_txn { 't' } else { 'r' });
         let accounts = [(); 2].map(|()| format!("{prefix}{}", self.rng.below(ACCOUNTS)));
         let is_busy = |account: &String| match is_txn {
