@@ -15,6 +15,8 @@ use super::Error;
 const BRIEFLY: Duration = Duration::from_secs(3);
 /// How long a new cluster may take to agree on its version.
 const VERSION_WAIT: Duration = Duration::from_secs(10);
+/// The most replicas of a shard, while all of them move.
+const REPLICAS_MAX: u64 = 18;
 
 #[derive(Clone)]
 pub(super) struct Cluster {
@@ -80,6 +82,24 @@ impl Cluster {
                 _ => Err(unexpected("LOG")),
             },
         }
+    }
+
+    /// Some entries after this one, from any replica that still has them and answers.
+    pub(super) async fn older_log(&self, shard: ShardId, (index, term): (Index, Term)) -> Option<LogPage> {
+        for nth in 0..REPLICAS_MAX {
+            match self
+                .ask_for_data(step("LOG", &[shard.0, index.0, term.0, nth]))
+                .await
+            {
+                // The shard has no further replica.
+                Ok(Reply::Simple(_)) => break,
+                reply => match reply.and_then(decode) {
+                    Ok(ArchiveAnswer::Log(page)) if !page.entries.is_empty() => return Some(*page),
+                    _ => {}
+                },
+            }
+        }
+        None
     }
 
     /// Opens a view of a shard, and returns its number.

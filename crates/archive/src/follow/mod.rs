@@ -225,7 +225,12 @@ impl Archiver<'_> {
             if page.as_ref().is_none_or(|page| !page.entries.is_empty()) {
                 self.quiet_rounds = 0;
             }
-            if self.progress.take_log(round, shard, page)? {
+            // A leader that has begun with a snapshot, as after a move, lacks entries that other replicas may have.
+            if page.is_none()
+                && let Some(older) = self.cluster.older_log(shard, self.progress.position(shard)).await
+            {
+                waiting.extend(self.progress.take_entries(shard, older)?.then_some(shard));
+            } else if self.progress.take_log(round, shard, page)? {
                 waiting.push_back(shard);
             }
             self.append_if_due().await?;

@@ -196,11 +196,29 @@ impl Progress {
         shard: ShardId,
         page: Option<LogPage>,
     ) -> Result<bool, Error> {
-        let mut cursor = self.state.cursors[&shard];
         let Some(page) = page else {
             self.break_off(shard, "its log lacks the last archived entry");
             return Ok(false);
         };
+        let answered = Answered {
+            applied: page.applied,
+            span: page.span.clone(),
+            given_away: UnsplittableSet(page.given_away),
+            is_read: false,
+        };
+        if !self.take_entries(shard, page)? {
+            return Ok(false);
+        }
+        // The first answer sets the goal, or a round could never catch up with a busy shard.
+        let answered = round.answers.entry(shard).or_insert(answered);
+        answered.is_read = self.position(shard).0 >= answered.applied;
+        Ok(!answered.is_read)
+    }
+
+    /// Takes the entries after a shard's position, from any replica. They do not show that the shard is read to its end.
+    /// Returns whether it is still followed.
+    pub fn take_entries(&mut self, shard: ShardId, page: LogPage) -> Result<bool, Error> {
+        let mut cursor = self.state.cursors[&shard];
         // A forced recovery changes a shard outside its log, even if it loses no entry.
         if recoveries(page.epoch) != cursor.recoveries {
             self.break_off(shard, "it was recovered from a lost majority");
@@ -220,15 +238,7 @@ impl Progress {
             let entries = page.entries;
             self.push(&ArchiveRecord::Entries { shard, entries });
         }
-        // The first answer sets the goal, or a round could never catch up with a busy shard.
-        let answered = round.answers.entry(shard).or_insert(Answered {
-            applied: page.applied,
-            span: page.span,
-            given_away: UnsplittableSet(page.given_away),
-            is_read: false,
-        });
-        answered.is_read = cursor.index >= answered.applied;
-        Ok(!answered.is_read)
+        Ok(true)
     }
 
     /// Records the round if it is complete. `key_spaces` must have been read after it began.

@@ -2,6 +2,7 @@
 
 mod apart;
 mod at_a_time;
+mod following;
 mod key_space;
 mod ordered;
 mod partial;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_raft::{Entry, Index, SnapshotMeta, Term};
 use quorate_request::Span;
-use quorate_storage::{ClusterId, ShardId};
+use quorate_storage::{ClusterId, ShardId, StoreId};
 
 use crate::codec::{Fixed, wire};
 use crate::{Answer, BackupStep, Epoch, FirstRegion, Membership, encode_archive_answer};
@@ -80,7 +80,7 @@ wire! {
         pub wall_ms: u64 as Fixed,
     }
 
-    /// What an archiver asks a shard's leader. Every step is safe to retry.
+    /// What an archiver asks a shard, usually its leader. Every step is safe to retry.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum ArchiveQuery {
         /// Reads the applied entries after this one. Answers an [`ArchiveAnswer::Log`], or Nil if the log has no such
@@ -93,6 +93,16 @@ wire! {
         } = 1,
         /// Reads a base from a view, like a backup. Opening answers an [`ArchiveAnswer::Opened`], and a page holds rows.
         Base(BackupStep) = 2,
+        /// Like [`ArchiveQuery::Log`], but answered at once by one store's replica, whether or not it leads. A leader that
+        /// has begun with a snapshot lacks entries that older replicas have.
+        LogAt {
+            /// The store.
+            store: StoreId,
+            /// The index of the last entry that the archive has.
+            index: Index,
+            /// Its term.
+            term: Term,
+        } = 3,
     }
 
     /// The content of a bulk answer to an archiver.

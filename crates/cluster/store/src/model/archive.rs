@@ -1,7 +1,7 @@
 //! Serves an archiver: the applied entries of a shard, and its whole state as a base for them (Y5).
 //!
 //! Both are read like any linearizable read. So an answer has every entry that any replica had applied when the request
-//! arrived.
+//! arrived. Only a read that names a store is not: its entries are committed too, but later ones may be missing.
 //!
 //! Codes such as Y5 name rules in `docs/internals/rules.md`.
 
@@ -23,10 +23,12 @@ pub(super) fn serve(context: &Context<'_>, query: ArchiveQuery) -> Served {
         return Served::answer(Answer::Nil);
     }
     match query {
-        ArchiveQuery::Log { index, term } => Served::answer(match page_after(&context.shard, index, term) {
-            Some(page) => ArchiveAnswer::Log(Box::new(page)).into(),
-            None => Answer::Nil,
-        }),
+        ArchiveQuery::Log { index, term } | ArchiveQuery::LogAt { index, term, .. } => {
+            Served::answer(match page_after(&context.shard, index, term) {
+                Some(page) => ArchiveAnswer::Log(Box::new(page)).into(),
+                None => Answer::Nil,
+            })
+        }
         ArchiveQuery::Base(BackupStep::Open) => Served::answer(open_base(context)),
         ArchiveQuery::Base(step) => context.serve_view(step),
     }
@@ -36,7 +38,7 @@ pub(super) fn serve(context: &Context<'_>, query: ArchiveQuery) -> Served {
 /// entries before (Raft's Log Matching Property).
 fn page_after(shard: &ShardState<'_>, index: Index, term: Term) -> Option<LogPage> {
     let (log, applied) = (shard.raft.log(), shard.applied.index);
-    if index > applied || log.term(index).ok()? != term {
+    if shard.is_being_rebuilt || index > applied || log.term(index).ok()? != term {
         return None;
     }
     let mut entries = Vec::new();

@@ -6,8 +6,9 @@
 use bytes::Bytes;
 use quorate_model_redis as kv;
 use quorate_proto::ordered::OrderedRead;
-use quorate_proto::{Command, Feature, ForwardBody, Manage, Op, Query};
+use quorate_proto::{ArchiveQuery, Command, Feature, ForwardBody, Manage, Op, Query};
 use quorate_request::{Address, KeySpace};
+use quorate_storage::StoreId;
 use siphasher::sip::SipHasher13;
 
 use super::{ordered, unsplittables};
@@ -109,6 +110,15 @@ pub(crate) fn address_of_body(body: &ForwardBody) -> Option<Address> {
         ForwardBody::Read(query) => address_of_query(query),
         ForwardBody::Manage(Manage::SplitAt(border)) => Some(border.clone()),
         ForwardBody::Manage(_) => None,
+    }
+}
+
+/// The store that is to answer a request from its own replica, if that need not be the leader.
+#[inline]
+pub(crate) fn named_store(body: &ForwardBody) -> Option<StoreId> {
+    match body {
+        ForwardBody::Read(Query::Archive(ArchiveQuery::LogAt { store, .. })) => Some(*store),
+        _ => None,
     }
 }
 

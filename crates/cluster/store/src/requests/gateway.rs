@@ -180,6 +180,7 @@ impl Requests {
         let ticket = routed.ticket();
         let to = self.store_to_ask(host, shards, place, &ticket);
         let to = follower_for(host, shards, place, to, &routed.request).or(to);
+        let to = model::named_store(&routed.request.body).or(to);
         match self.queues.arrive(&ticket, to) {
             Verdict::Wait => {
                 self.queues.wait(*routed);
@@ -453,6 +454,7 @@ impl Requests {
                     let place = shards.place_for(&first.request);
                     let to = self.store_to_ask(host, shards, place, &first.ticket());
                     let to = follower_for(host, shards, place, to, &first.request).or(to);
+                    let to = model::named_store(&first.request.body).or(to);
                     let Some((routed, verdict)) = self.queues.take_first(ordering_queue, to) else {
                         break;
                     };

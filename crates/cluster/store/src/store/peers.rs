@@ -260,7 +260,8 @@ impl Store {
             self.host.answer(waiter, outcome);
             return Ok(());
         }
-        if !replica.serves() || replica.raft.transferring_to().is_some() {
+        let cannot_lead = !replica.serves() || replica.raft.transferring_to().is_some();
+        if cannot_lead && model::named_store(&request.body).is_none() {
             let leader = replica.leader_store().filter(|_| !replica.is_leader());
             self.host.answer(waiter, Outcome::NotLeader { leader });
             return Ok(());

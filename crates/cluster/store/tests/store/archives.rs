@@ -16,6 +16,7 @@ scenes! {
     an_archiver_reads_only_applied_entries
     a_position_of_another_history_is_refused
     a_leader_that_is_cut_off_gives_no_entries
+    any_replica_gives_its_entries_if_it_is_named
     the_controller_is_not_archived
     a_base_outlasts_writes_and_a_split
     a_new_leader_has_the_entries_that_the_archive_lacks
@@ -113,6 +114,24 @@ fn a_leader_that_is_cut_off_gives_no_entries(scene: &mut Scene) {
     // Its lease has ended, and it has not noticed yet that it is alone.
     scene.cluster.times.mono_us += 1_000_000;
     assert_eq!(scene.ask([log(FIRST)]), []);
+}
+
+fn any_replica_gives_its_entries_if_it_is_named(scene: &mut Scene) {
+    let ((index, term), wanted) = (FIRST, page_after(scene, FIRST));
+    scene.cluster.tick(4);
+    let [asked, behind] = scene.followers();
+    scene.cluster.nodes[behind].log_stalls = true;
+    assert_eq!(scene.ask([put("a", "new")]), [OK]);
+    for (through, node) in [(asked, asked), (asked, scene.leader), (scene.leader, behind)] {
+        let store = scene.cluster.nodes[node].store.id();
+        let query = Query::Archive(ArchiveQuery::LogAt { store, index, term });
+        scene.cluster.ask(through, 1, ForwardBody::Read(query));
+        let ArchiveAnswer::Log(page) = decoded(&scene.answers_at(through)) else {
+            panic!("no page")
+        };
+        assert!(page.entries.starts_with(&wanted.entries));
+        assert!(node != behind || page.applied == wanted.applied);
+    }
 }
 
 fn the_controller_is_not_archived(scene: &mut Scene) {

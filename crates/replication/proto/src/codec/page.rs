@@ -83,6 +83,8 @@ fn the_page_has_what_is_declared() {
     draw!(StoreRow, ShardRow, PlannedMove, MoveRow, LossRow);
     draw!(LockedSlots, OptimisticAnswer, TimedLockedSlots);
     draw!(Moment, Record);
+    crate::ArchiveAnswer::draw(&mut page);
+    crate::ArchiveState::draw(&mut page);
     crate::SafePoint::draw(&mut page);
     crate::ordered::OrderedPiece::draw(&mut page);
     let text = concat!(

@@ -20,6 +20,8 @@ use quorate_raft::mutants::activate;
 use quorate_sim::Profile;
 
 // The suites of the components, as they are; they expect their modules at the root.
+#[path = "../../../../archive/tests/archiver.rs"]
+mod archiver;
 #[path = "../../../sim/tests/bad_disks.rs"]
 mod bad_disks;
 #[path = "../../../sim/tests/batches/mod.rs"]
@@ -91,6 +93,7 @@ mod session_streams;
 #[path = "../../../../cluster/store/tests/store"]
 #[allow(dead_code, reason = "other tests use the rest")]
 mod store {
+    pub(crate) mod archives;
     pub(crate) mod arrival_order;
     pub(crate) mod backlog;
     mod cluster;
@@ -147,6 +150,7 @@ fn store_scenes() -> Vec<store::scene::Named> {
         store::converting::SCENES,
         store::waiting::SCENES,
         store::arrival_order::SCENES,
+        store::archives::SCENES,
         store::full_disk::SCENES,
         store::backlog::SCENES,
     ]
@@ -168,6 +172,10 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             (0..CORE_STEPS).for_each(|_| cluster.fault_step());
             cluster.heal();
         }),
+        "archiver" => {
+            let (name, case) = archiver::CASES[seed as usize % archiver::CASES.len()];
+            catch_unwind(case).map_err(|_| name.replace('_', " "))
+        }
         "follower-scenes" => store::followers::run(seed),
         "health" => store::scene::run(store::health::SCENES, seed),
         "holds" => store::scene::run(&store_scenes(), seed),
@@ -255,6 +263,7 @@ fn passes(suite: &str, seed: u64, short: bool) -> bool {
 fn seeds(options: &Options, suite: &str) -> u64 {
     options.seeds.unwrap_or(match suite {
         "core" | "log" | "sessions" => 8000,
+        "archiver" => archiver::CASES.len() as u64,
         "follower-scenes" => 2,
         "health" => store::health::SCENES.len() as u64,
         "timing" => 3,

@@ -2,6 +2,7 @@
 //! replaces.
 
 mod applies;
+mod archives;
 mod arrival_order;
 mod backlog;
 mod bad_disks;
@@ -43,6 +44,7 @@ mod zones;
 /// The suites that are no profile of the simulator:
 ///
 /// - `bad-disks`: disks that are slow or hang, `crates/testing/sim/tests/bad_disks.rs`
+/// - `archiver`: what an archiver makes of the shards' answers, `crates/archive/tests/archiver.rs`
 /// - `batches`: races of transactions over shards, `crates/testing/sim/tests/batches`
 /// - `core`: groups of bare Raft cores that also change members, `crates/raft/tests/safety`
 /// - `health`: which replicas count as current, and whether a node may stop, `crates/cluster/store/tests/store/health.rs`
@@ -60,8 +62,9 @@ mod zones;
 /// - `timing`: a node with other timing than the rest, `crates/testing/sim/tests/timing.rs`
 /// - `workers`: a store's workers and their logs, `crates/testing/sim/tests/workers.rs` and `crates/replication/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/testing/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 19] = [
+pub const COMPONENT_SUITES: [&str; 20] = [
     "bad-disks",
+    "archiver",
     "batches",
     "core",
     "databases",
@@ -112,6 +115,7 @@ pub fn mutants() -> Vec<Mutant> {
         consensus::MUTANTS,
         persistence::MUTANTS,
         applies::MUTANTS,
+        archives::MUTANTS,
         clients::MUTANTS,
         fast_path::MUTANTS,
         pipelines::MUTANTS,

@@ -19,7 +19,7 @@ use crate::failure::{Failure, Handled};
 use crate::wire::Args;
 
 const USAGE: Failure = Failure::Fixed(
-    "ERR usage: QUORATE ARCHIVE SHARDS, CONTROLLER, LOG <shard> <index> <term>, OPEN <shard>, PAGE <shard> <view> \
+    "ERR usage: QUORATE ARCHIVE SHARDS, CONTROLLER, LOG <shard> <index> <term> [<replica>], OPEN <shard>, PAGE <shard> <view> \
      <page>, CLOSE <shard> <view>, BEGIN, REACHED <milliseconds> or FORGET",
 );
 const NO_ARCHIVES: Failure = Failure::Fixed(
@@ -60,6 +60,24 @@ pub(super) fn archive(session: &mut ClientSession, args: &Args, ctx: &mut Client
             index: Index(number(4)?),
             term: Term(number(5)?),
         },
+        (b"log", 7) => {
+            let (shard, nth) = (arguments::shard(args.get(3))?, number(6)?);
+            let mut routes = ctx.node.routes.iter().chain(&ctx.node.regions);
+            let stores = routes
+                .find(|route| route.shard == shard)
+                .map(|route| &route.stores);
+            let Some(&store) = stores.and_then(|stores| stores.get(usize::try_from(nth).ok()?)) else {
+                return session.reply_ok();
+            };
+            if !ctx.node.store_info(store).is_some_and(|info| info.up) && store != ctx.node.store {
+                return Err(Failure::Fixed("CLUSTERDOWN the replica's store is not connected"));
+            }
+            ArchiveQuery::LogAt {
+                store,
+                index: Index(number(4)?),
+                term: Term(number(5)?),
+            }
+        }
         (b"open", 4) => {
             session.audit(args);
             ArchiveQuery::Base(BackupStep::Open)
