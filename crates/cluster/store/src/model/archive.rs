@@ -10,6 +10,7 @@ use quorate_raft::{Index, SnapshotMeta, Storage as _, Term};
 
 use super::backup_views::{Opener, Place};
 use super::context::{Context, ShardState};
+use super::rows::export;
 use super::rsm::CONTROLLER;
 use super::verdicts::Served;
 
@@ -56,7 +57,7 @@ fn page_after(shard: &ShardState<'_>, index: Index, term: Term) -> Option<LogPag
 
 fn open_base(context: &Context<'_>) -> Answer {
     let (descriptor, applied) = (context.shard.descriptor, context.shard.applied);
-    let first = Place::Rows(descriptor.spaces(), None);
+    let first = Place::Rows(export, descriptor.spaces(), None);
     let moment = context.moment(descriptor.span.start(), &first);
     let base = Box::new(Base {
         shard: descriptor.shard,

@@ -21,7 +21,6 @@ use quorate_storage::StoreId;
 use quorate_storage::engine::{Engine, EngineError, Snapshot, View};
 
 use super::reading::{Found, Reading};
-use super::rows::export;
 use super::verdicts::Served;
 use crate::pending::jobs::JobKind;
 use crate::shared::Shared;
@@ -70,8 +69,12 @@ pub(crate) enum Place {
     Slots((Spaces, ReadTime), Cursor),
     Raw(Space, BackupCursor),
     /// An archive's base: the rows after this one, as a Raft snapshot carries them.
-    Rows(Spaces, Option<Bytes>),
+    Rows(Export, Spaces, Option<Bytes>),
 }
+
+/// Reads about so many bytes of a shard's rows after a given one. It is passed in, since it knows all models and they know
+/// this module.
+type Export = fn(&dyn View, Spaces, &Span, Option<&[u8]>, usize) -> Result<Exported, EngineError>;
 
 impl BackupViews {
     /// `first` seeds the view numbers. It must differ between processes, so that none mistakes another's view for its
@@ -193,9 +196,9 @@ impl Pages {
                 self.next = page.next.map(|next| Place::Slots(*state, next));
                 Ok(Answer::Bulk(page.records))
             }
-            Some(Place::Rows(spaces, after)) => {
+            Some(Place::Rows(export, spaces, after)) => {
                 let Exported { pairs, more } = export(view, *spaces, span, after.as_deref(), ROWS_BYTES)?;
-                self.next = more.map(|last| Place::Rows(*spaces, Some(last)));
+                self.next = more.map(|last| Place::Rows(*export, *spaces, Some(last)));
                 let mut bytes = Vec::new();
                 for (key, value) in &pairs {
                     encode_pair(&mut bytes, key, value);

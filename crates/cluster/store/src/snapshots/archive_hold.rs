@@ -7,14 +7,12 @@
 //!
 //! Codes such as Y6 name rules in `docs/internals/rules.md`.
 
-use std::collections::BTreeSet;
-
 use quorate_member::Log;
 use quorate_proto::{Copies, stamp_of};
 use quorate_raft::{Index, Payload};
-use quorate_storage::ShardId;
 
 use super::log_hold::SHARE;
+use super::state::Snapshots;
 use crate::host::Host;
 use crate::shards::Shards;
 
@@ -24,28 +22,28 @@ const MARGIN_MS: u64 = 5_000;
 /// The most entries that are examined at once. A log with more archived entries is cut in several steps.
 const STEP_ENTRIES: u64 = 8_192;
 
-#[derive(Default)]
-pub(crate) struct ArchiveHold {
-    /// The shards whose logs exceed their even share of the store's budget. They divide the extra allowance.
-    long: BTreeSet<ShardId>,
-}
-
-impl ArchiveHold {
+impl Snapshots {
     /// The highest index up to which the archive lets a log be compacted. `None` if it needs none of the entries that
     /// the engine has made durable.
-    pub(crate) fn limit(&mut self, host: &Host, shards: &Shards, at: usize, copies: Copies) -> Option<Index> {
+    pub(crate) fn log_archived_to(
+        &mut self,
+        host: &Host,
+        shards: &Shards,
+        at: usize,
+        copies: Copies,
+    ) -> Option<Index> {
         let archive = copies.archive.filter(|_| !host.health.is_full())?;
         let (shard, log) = (shards[at].descriptor().shard, shards[at].raft.log());
         let budget = host.options.log_retention_store_bytes;
         let even_share = budget / shards.len() as u64;
         if log.bytes() <= even_share {
-            self.long.remove(&shard);
-        } else if self.long.insert(shard) {
-            self.long.retain(|shard| shards.find(*shard).is_some());
+            self.long_logs.remove(&shard);
+        } else if self.long_logs.insert(shard) {
+            self.long_logs.retain(|shard| shards.find(*shard).is_some());
         }
         let time_ms = archive.time_ms.saturating_sub(MARGIN_MS);
         let archived = stamped_before(log, time_ms, shards[at].durable_index())?;
-        let bytes_max = even_share.saturating_add(budget / SHARE / self.long.len().max(1) as u64);
+        let bytes_max = even_share.saturating_add(budget / SHARE / self.long_logs.len().max(1) as u64);
         let entries_max = host.options.log_retention_entries.saturating_mul(2);
         if log.bytes() <= bytes_max && log.len() <= entries_max {
             return Some(archived);

@@ -10,7 +10,6 @@ use quorate_raft::{Index, ReplicaId};
 use quorate_storage::engine::Snapshot;
 use quorate_storage::{ShardId, StoreId};
 
-use super::archive_hold::ArchiveHold;
 use super::chunking::Chunk;
 use super::excerpt::Excerpt;
 use crate::pending::search::Search;
@@ -33,7 +32,8 @@ pub(crate) struct Snapshots {
     pub(super) catching_up: BTreeSet<Receiver>,
     /// Whether snapshots ignore the rate limit, because writes fill the log that is held for them.
     pub(super) ignores_rate: bool,
-    pub(crate) archive_hold: ArchiveHold,
+    /// The shards whose logs exceed their even share of the store's budget for an archive. They divide the extra allowance.
+    pub(super) long_logs: BTreeSet<ShardId>,
 }
 
 impl Snapshots {
@@ -48,7 +48,7 @@ impl Snapshots {
             allowance: 1,
             catching_up: BTreeSet::new(),
             ignores_rate: false,
-            archive_hold: ArchiveHold::default(),
+            long_logs: BTreeSet::new(),
         }
     }
 

@@ -79,8 +79,7 @@ impl Store {
         let needed = self.snapshots.log_needed_from(&self.host, &self.shards, at);
         let archived = self
             .snapshots
-            .archive_hold
-            .limit(&self.host, &self.shards, at, self.control.copies);
+            .log_archived_to(&self.host, &self.shards, at, self.control.copies);
         let replica = &mut self.shards[at];
         let limit = replica.durable_index().min(needed.unwrap_or(Index(u64::MAX)));
         let limit = limit.min(archived.unwrap_or(Index(u64::MAX)));
