@@ -105,7 +105,7 @@ fn a_new_replica_that_leads_leaves_no_gap() {
 fn an_idle_cluster_hibernates_while_its_archive_advances_and_shows_the_ages() {
     let cluster = start(3, 2, &["--sleep-after-ticks", "40"]);
     let path = cluster.dir.path().join("archive");
-    assert!(persistence(&cluster).contains("rdb_last_bgsave_status:none\r\naof"));
+    assert!(persistence(&cluster).contains("rdb_last_bgsave_status:ok\r\naof"));
     let _archiver = Archiver::start(&cluster, &path, &[]);
     times_once_current(&cluster, &path);
     until("the shards hibernate", || {

@@ -222,9 +222,9 @@ fn persistence(lines: &mut Lines, _session: &ClientSession, ctx: &ClientContext<
     lines.add("rdb_changes_since_last_save", 0);
     lines.add("rdb_bgsave_in_progress", 0);
     lines.add("rdb_last_save_time", ctx.wall_ms / 1000);
+    // Redis says this before its first save too, and monitors take any other value for a failure.
+    lines.add("rdb_last_bgsave_status", "ok");
     let copies = ctx.node.stats.copies;
-    let has_copy = copies.backup_ms.is_some() || copies.archive.is_some_and(|archive| archive.is_restorable);
-    lines.add("rdb_last_bgsave_status", if has_copy { "ok" } else { "none" });
     let age_s = |time_ms: u64| ctx.wall_ms.saturating_sub(time_ms) / 1000;
     if let Some(time_ms) = copies.backup_ms {
         lines.add("backup_age_seconds", age_s(time_ms));
