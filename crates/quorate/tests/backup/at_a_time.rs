@@ -1,12 +1,13 @@
 //! Restores from an archive to a time.
 
+use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::{Duration, SystemTime};
 
 use quorate::client::Reply;
 
 use super::{assert_refused, done, everything, patient, say, start, tool};
-use crate::support::{ask, bulk, ok, quorate, until};
+use crate::support::{Cluster, ask, bulk, ok, quorate, until};
 
 struct Archiver(Child);
 
@@ -25,6 +26,12 @@ fn now() -> String {
     now
 }
 
+/// Restores the archive's newest users, and returns whether the cluster then has the user `kept`.
+fn has_user(cluster: &Cluster, archive: &Path) -> bool {
+    done(cluster, "restore --users", archive);
+    say(&mut patient(cluster), "ACL GETUSER kept") != Reply::Nil
+}
+
 #[test]
 fn a_flush_is_undone_through_splits_and_moves() {
     let (source, target) = (
@@ -35,10 +42,14 @@ fn a_flush_is_undone_through_splits_and_moves() {
     let scratch = tempfile::tempdir().unwrap();
     let path = scratch.path().join("archive");
     say(&mut old, "SET in-the-base 1");
+    // A base of several pages.
+    for key in [b"{large}1", b"{large}2", b"{large}3"] {
+        super::insist(&mut old, &[b"SET", key, &vec![key[7]; 700_000]]);
+    }
     let too_early = now();
     let mut archive = quorate();
     archive
-        .arg("archive")
+        .args(["archive", "--users"])
         .arg(&path)
         .env("QUORATE_ENDPOINTS", source.addrs().join(","));
     let _archiver = Archiver(
@@ -53,6 +64,8 @@ fn a_flush_is_undone_through_splits_and_moves() {
         dry_run.output().unwrap().status.success()
     };
     until("the first time", || has(""));
+    say(&mut old, "ACL SETUSER kept on nopass +get");
+    until("the user", || has_user(&target, &path));
 
     // Whether a split takes effect depends on the membership changes before it.
     for store in [1, 2] {
@@ -100,6 +113,9 @@ fn a_flush_is_undone_through_splits_and_moves() {
 
     done(&source, &format!("restore --at {time} --match [ab]"), &path);
     assert_eq!(say(&mut old, "EXISTS a b after"), Reply::Int(3));
+    assert_eq!(say(&mut old, "DBSIZE"), Reply::Int(3));
+    done(&source, &format!("restore --at {time} --key-space raw"), &path);
+    assert_eq!(say(&mut old, "RAW GET r"), bulk("1"));
     assert_eq!(say(&mut old, "DBSIZE"), Reply::Int(3));
 
     say(&mut new, "FLUSHALL");
