@@ -9,6 +9,9 @@ use super::sim::Sim;
 use crate::plan::Plan;
 use crate::rng::Rng;
 
+/// Stalled I/O is postponed in steps of at most this, so that a long stall ends soon after the faults do.
+const POSTPONED_US_MAX: u64 = 500_000;
+
 /// How a process ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Death {
@@ -144,9 +147,9 @@ impl Disks {
             && now_us >= self.late_until_us
     }
 
-    /// The end of the current stall, if there is one.
+    /// During a stall, the time to which I/O is postponed.
     pub(crate) fn stalled_until(&mut self, now_us: u64) -> Option<u64> {
-        let until_us = self.stalled_until_us;
+        let until_us = self.stalled_until_us.min(now_us + POSTPONED_US_MAX);
         (now_us < until_us).then(|| {
             // The postponed I/O completes at that time even if faults end earlier.
             self.late_until_us = self.late_until_us.max(until_us);
