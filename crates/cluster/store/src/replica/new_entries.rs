@@ -48,7 +48,7 @@ impl NewEntries {
 
     /// Seals the open entry unless a write with these times can join it. `weight` is `None` if the write needs an entry of
     /// its own. Returns the number of entries before the write's.
-    #[inline]
+    #[inline(always)]
     pub(super) fn make_room(&mut self, times: (u64, Option<u64>), weight: Option<usize>) -> usize {
         let joins = weight.is_some_and(|weight| self.open_weight + weight <= WEIGHT_MAX)
             && self.open.bytes() < BYTES_MAX
@@ -81,7 +81,7 @@ impl NewEntries {
     }
 
     /// Adds a plain SET after [`NewEntries::make_room`] for a weight of 1. Returns whether it has joined earlier ones.
-    #[inline]
+    #[inline(always)]
     pub(super) fn add_set(
         &mut self,
         (slot, set): (u16, PlainSet<'_>),
@@ -92,18 +92,23 @@ impl NewEntries {
         self.open.add_set(slot, set);
         self.open_weight += 1;
         if !joins {
-            let batch = NewWrite {
-                waiter: Waiter::SetBatch(Vec::with_capacity(8)),
-                deadline_us,
-                request: None,
-            };
-            self.writes.push((self.sealed.len(), batch));
+            self.begin_set_batch(deadline_us);
         }
         match self.writes.last_mut().map(|(_, write)| &mut write.waiter) {
             Some(Waiter::SetBatch(tickets)) => tickets.push(ticket),
             _ => unreachable!("the last operation is a SET batch"),
         }
         joins
+    }
+
+    #[inline(never)]
+    fn begin_set_batch(&mut self, deadline_us: u64) {
+        let batch = NewWrite {
+            waiter: Waiter::SetBatch(Vec::with_capacity(8)),
+            deadline_us,
+            request: None,
+        };
+        self.writes.push((self.sealed.len(), batch));
     }
 
     /// Adds an encoded entry with one write.

@@ -180,13 +180,16 @@ impl OrderingQueues {
     /// If a new write may be sent to `to` now, records it as in flight and returns true.
     #[inline(always)]
     pub(crate) fn try_write(&mut self, ticket: &Ticket, to: StoreId) -> bool {
-        let queue = self.get_or_create(ticket.ordering_queue);
-        let may_send =
-            queue.waiting.is_empty() && matches!(queue.check(ticket, Some(to)), Verdict::Go { .. });
-        if may_send {
-            (queue.writes, queue.at, queue.newest) = (queue.writes + 1, to, ticket.order);
-        }
-        may_send
+        let may_send = |queue: &OrderingQueue| {
+            queue.waiting.is_empty() && matches!(queue.check(ticket, Some(to)), Verdict::Go { .. })
+        };
+        let queue = match self.queues.entry(ticket.ordering_queue) {
+            Entry::Vacant(free) => free.insert(OrderingQueue::new()),
+            Entry::Occupied(found) if may_send(found.get()) => found.into_mut(),
+            Entry::Occupied(_) => return false,
+        };
+        (queue.writes, queue.at, queue.newest) = (queue.writes + 1, to, ticket.order);
+        true
     }
 
     #[inline]

@@ -47,7 +47,12 @@ impl Output {
     /// If [`Output::front`] is shorter.
     pub fn advance(&mut self, bytes: usize) {
         let Some(front) = self.parts.front_mut() else {
-            self.tail.advance(bytes);
+            // Clearing keeps the buffer's start, so the next reply need not reclaim it.
+            if bytes == self.tail.len() {
+                self.tail.clear();
+            } else {
+                self.tail.advance(bytes);
+            }
             // The capacity would not count the part that was sent.
             if self.tail.is_empty() && self.tail.try_reclaim(KEPT_BYTES_MAX + 1) {
                 self.tail = BytesMut::new();

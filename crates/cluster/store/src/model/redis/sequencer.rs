@@ -83,7 +83,7 @@ impl Output {
 
 impl Sequencer {
     /// Whether a write must go to [`Sequencer::push`], and not straight into the log.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn intercepts_write(&self, term: Term, op: &Op) -> bool {
         !self.locks.is_open(term)
             || matches!(op, Op::Prepare(_) | Op::Finish(_) | Op::Split(_))
@@ -127,7 +127,7 @@ impl Sequencer {
     }
 
     /// Like [`Sequencer::proposed`], for a plain SET that goes into the log at `index`.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn set_proposed(&mut self, slot: u16, key: &[u8], index: Index, applied: Index) {
         self.logged.add(key, index.0, applied.0);
         self.logged_slots.add_slot(slot, index);
