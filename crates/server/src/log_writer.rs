@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_member::{Durable, batch_bytes};
 use quorate_resp::histogram::{BUCKETS, Histogram};
@@ -41,7 +41,7 @@ const OUTLIER_US: u64 = 2_000;
 const INLINE_BYTES_MAX: u64 = 256 << 10;
 /// Bytes written between two rounds of housekeeping (freeing and preallocating segments).
 const MAINTAIN_BYTES: u64 = 8 << 20;
-/// The log counts as idle after the thread has had no work for this long.
+/// The log counts as idle after it has needed no housekeeping for this long, even if small writes go on.
 const REST_AFTER: Duration = Duration::from_secs(5);
 
 enum Work {
@@ -329,23 +329,26 @@ fn run(shared: &Shared, inbox: &Receiver<Work>, outbox: &Sender<Written>, wake: 
         goes_on
     };
     let mut maintaining = false;
+    let mut maintained = Instant::now();
     let mut queue = Queue::default();
     loop {
         // Housekeeping and large batches are done in steps, so that writes need not wait for them.
         let first = match inbox.try_recv() {
             Err(TryRecvError::Empty) if maintaining || queue.is_busy() => None,
-            Err(TryRecvError::Empty) => match inbox.recv_timeout(REST_AFTER) {
-                Ok(work) => Some(work),
-                Err(RecvTimeoutError::Timeout) => {
-                    if !report(shared.lock().rest().map(|()| Vec::new())) {
-                        return;
+            Err(TryRecvError::Empty) => {
+                match inbox.recv_timeout(REST_AFTER.saturating_sub(maintained.elapsed())) {
+                    Ok(work) => Some(work),
+                    Err(RecvTimeoutError::Timeout) => {
+                        if !report(shared.lock().rest().map(|()| Vec::new())) {
+                            return;
+                        }
+                        crate::allocator::tidy();
+                        // Log GC of idle shards writes too few bytes to trigger housekeeping.
+                        Some(Work::Maintain)
                     }
-                    crate::allocator::tidy();
-                    // Log GC of idle shards writes too few bytes to trigger housekeeping.
-                    Some(Work::Maintain)
+                    Err(RecvTimeoutError::Disconnected) => return,
                 }
-                Err(RecvTimeoutError::Disconnected) => return,
-            },
+            }
             Ok(work) => Some(work),
             Err(TryRecvError::Disconnected) if queue.is_busy() => None,
             Err(TryRecvError::Disconnected) => return,
@@ -354,7 +357,7 @@ fn run(shared: &Shared, inbox: &Receiver<Work>, outbox: &Sender<Written>, wake: 
         for work in first.into_iter().chain(inbox.try_iter()) {
             match work {
                 Work::Write(token, batch) => writes.push((token, batch)),
-                Work::Maintain => maintaining = true,
+                Work::Maintain => (maintaining, maintained) = (true, Instant::now()),
             }
         }
         let worked = if writes.is_empty() && !queue.is_busy() {
