@@ -124,8 +124,8 @@ fn wrong_requests_are_told_what_is_right() {
 fn status_names_the_nodes_and_shards_are_led_elsewhere_and_split() {
     let cluster = Cluster::start(3, &[&SMALL_LOG[..], &["--schedule", "off"]].concat());
     let node = &cluster.nodes[0];
-    let peers =
-        [2, 3].map(|id| json!({"store": id, "client": cluster.nodes[id - 1].addr(), "connected": true}));
+    let version = env!("CARGO_PKG_VERSION");
+    let peers = [2, 3].map(|id| json!({"store": id, "client": cluster.nodes[id - 1].addr(), "connected": true, "version": version}));
     until("the other nodes are listed", || {
         status(node)["node"]["peers"] == json!(peers)
     });

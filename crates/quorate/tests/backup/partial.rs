@@ -177,6 +177,8 @@ fn many_keys_share_the_syncs_of_the_log() {
     let taken = done(&cluster, "backup", &file);
     say(&mut client, "FLUSHALL");
     let coordinated = || metric(&cluster.nodes[0], "store_commands_across_shards_total");
+    // Metrics lag a little. The script and the backup have needed the coordinator too.
+    until("the flush is counted", || coordinated() >= 3.0);
     let coordinated_before = coordinated();
 
     for (database, keys, syncs_max) in [(0, 3000, 100.0), (1, 100, 40.0)] {

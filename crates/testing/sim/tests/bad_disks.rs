@@ -188,7 +188,11 @@ fn leaders_leave(seed: u64, delay_us: u64) -> Played {
                 && report.peers_sync_us.is_some_and(|us| us <= 2 * MILLISECOND)
         },
     )?;
-    assert!(stage.p90_us() <= 2 * healthy_us, "writes are as quick as before");
+    let p90_us = stage.p90_us();
+    assert!(
+        p90_us <= 2 * healthy_us,
+        "writes are as quick as before: {p90_us} us, and {healthy_us} then"
+    );
     stage.keep(
         "leaders return only after the healthy period",
         HEALTHY_PERIOD_US - SECOND,

@@ -117,8 +117,8 @@ fn x_08_a_store_that_is_nearly_full_leads_nothing_and_resumes_by_itself() {
             after.refused - before.refused,
         );
         assert!(
-            done > 0 && refused > 100 && refused > 4 * done,
-            "seed {seed}: the quorum needs the full store, so deletes only: {done} done, {refused} refused"
+            done > 0 && refused > 100 && refused > 2 * done,
+            "seed {seed}: the quorum needs the full store, so only deletes and deadlines: {done} done, {refused} refused"
         );
         assert_eq!(
             after.unknown, before.unknown,

@@ -163,7 +163,7 @@ impl Shard {
         let [elements, deadlines, marks] = &mut self.frontiers;
         let quota = SweepQuota {
             keys: 256,
-            marks: 8,
+            marks: 64,
             rows: 0,
             rows_per_mark: 0,
         };

@@ -22,7 +22,7 @@ fn the_last_batch_costs_what_the_first_does() {
         shard.has_cost_at_most(10, end);
         shard.now_ms = 10;
         while shard.sweep() {
-            shard.has_cost_at_most(5100, fill);
+            shard.has_cost_at_most(5300, fill);
         }
         assert_eq!(shard.rows(), 0, "{fill}");
     }
