@@ -51,6 +51,8 @@ struct Stage {
     bad: usize,
     good: usize,
     is_writing: Rc<Cell<bool>>,
+    /// On a node with several workers, the simulator deschedules one now and then for up to a tick.
+    pause_us_max: u64,
 }
 
 impl Stage {
@@ -64,6 +66,7 @@ impl Stage {
         if let Some(policy) = &mut setup.plan.store.schedule {
             policy.replace_after_us = REPLACE_AFTER_US;
         }
+        let pause_us_max = u64::from(setup.plan.workers != [1]) * setup.plan.store.tick_us;
         let mut world = setup.start();
         let bad = world.await_leader(0)?;
         let good = (bad + 1) % world.node_count();
@@ -83,6 +86,7 @@ impl Stage {
             bad,
             good,
             is_writing,
+            pause_us_max,
         })
     }
 
@@ -111,6 +115,14 @@ impl Stage {
         assert!(took_us.len() >= 30, "writes go on: {took_us:?}");
         took_us.sort_unstable();
         took_us[took_us.len() * 9 / 10]
+    }
+
+    fn assert_writes_are_quick(&self, healthy_us: u64) {
+        let p90_us = self.p90_us();
+        assert!(
+            p90_us <= 2 * healthy_us + self.pause_us_max,
+            "writes are as quick as before: {p90_us} us, and {healthy_us} then"
+        );
     }
 
     /// What the good node has heard of the bad disk.
@@ -188,11 +200,7 @@ fn leaders_leave(seed: u64, delay_us: u64) -> Played {
                 && report.peers_sync_us.is_some_and(|us| us <= 2 * MILLISECOND)
         },
     )?;
-    let p90_us = stage.p90_us();
-    assert!(
-        p90_us <= 2 * healthy_us,
-        "writes are as quick as before: {p90_us} us, and {healthy_us} then"
-    );
+    stage.assert_writes_are_quick(healthy_us);
     stage.keep(
         "leaders return only after the healthy period",
         HEALTHY_PERIOD_US - SECOND,
@@ -241,7 +249,7 @@ fn a_disk_that_is_slow_now_and_then_loses_its_leaders_for_good(seed: u64) -> Pla
             |stage| stage.report().is_slow() && stage.terms() == settled,
         )?;
     }
-    assert!(stage.p90_us() <= 2 * healthy_us);
+    stage.assert_writes_are_quick(healthy_us);
     stage.end()
 }
 
@@ -283,7 +291,7 @@ fn a_store_whose_disk_hangs_is_replaced_and_comes_back(seed: u64) -> Played {
             stage.report().hung_ms().is_some() && stage.leads() == 0 && lacking(&stage.world) == Some(held)
         },
     )?;
-    assert!(stage.p90_us() <= 2 * healthy_us);
+    stage.assert_writes_are_quick(healthy_us);
     assert!(stage.terms() <= terms + stage.shards());
     stage
         .world
