@@ -97,11 +97,13 @@ fn a_wrong_prediction_changes_no_result(seed: u64) -> Played {
 /// A scan notes runs of deleted rows in order to skip them later. With a pattern it does not see the keys between them.
 fn a_listing_with_a_pattern_hides_no_key_from_later_ones(seed: u64) -> Played {
     let mut stage = Stage::new(seed)?;
-    let pairs = String::from_iter((0..60).map(|nth| format!(" gone{nth} 1 kept{nth} 1")));
-    stage.check(A, &format!("mset{pairs}"), "OK")?;
+    // Only a long run of deleted rows is skipped, so few keys stay between them.
+    let gone = String::from_iter((0..200).map(|nth| format!(" gone{nth} 1")));
+    let kept = String::from_iter((0..5).map(|nth| format!(" kept{nth} 1")));
+    stage.check(A, &format!("mset{gone}{kept}"), "OK")?;
     let delete = "for~_,key~in~ipairs(redis.call('keys','gone*'))do~redis.call('del',key)end";
     let count = "return{#redis.call('keys','gone*'),#redis.call('keys','kept*')}";
-    stage.check(A, &format!("eval {delete}~{count} 2 a b"), "[0 60]")?;
+    stage.check(A, &format!("eval {delete}~{count} 2 a b"), "[0 5]")?;
     stage.end()
 }
 
