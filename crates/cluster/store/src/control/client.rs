@@ -39,6 +39,12 @@ struct SentCommand {
     is_under_way: bool,
 }
 
+impl SentCommand {
+    fn is_switch(&self) -> bool {
+        matches!(self.command, ControlCommand::Switch { .. })
+    }
+}
+
 /// The commands of this store that wait for an answer, and its registration.
 #[derive(Debug, Default)]
 pub(crate) struct ControllerClient {
@@ -95,7 +101,8 @@ impl ControllerClient {
         sent.session.lowest = own.lowest(&sent.session);
         let body = ForwardBody::Write(Op::Control(Box::new(sent.command.clone())));
         let mut request = ClientRequest::own(RequestId(id), Target::Shard(CONTROLLER), body, ATTEMPT_MS);
-        request.session = Some(sent.session);
+        // A switch is idempotent, and must not lose its only attempt to a session that shard 0 has forgotten.
+        request.session = (!sent.is_switch()).then_some(sent.session);
         Some(request)
     }
 
@@ -126,7 +133,7 @@ impl ControllerClient {
             ClientOutcome::Redirect { .. } | ClientOutcome::NotApplied(_) | ClientOutcome::Unknown(_) => {}
         }
         // A switch rests on the releases that the stores ran when it was proposed. One may be rolled back before a retry.
-        if matches!(sent.command, ControlCommand::Switch { .. }) {
+        if sent.is_switch() {
             own.ended(&sent.session);
             self.commands.remove(&id.0);
         }

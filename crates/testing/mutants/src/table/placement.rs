@@ -320,7 +320,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "a node gets only what its release knows",
         file: "crates/cluster/store/src/control/client.rs",
-        original: "if `matches!(sent.command, ControlCommand::Switch { .. })` {",
+        original: "if `sent.is_switch()` {",
         replacement: "false",
     },
 ];

@@ -11,6 +11,7 @@ scenes! {
     a_held_upgrade_is_rolled_back_and_then_finished
     a_switch_that_was_cut_off_is_not_repeated_after_a_rollback
     a_new_cluster_is_not_held
+    a_forgotten_session_does_not_stop_a_switch
 }
 
 /// The cluster version of release 0.1.2.
@@ -24,7 +25,10 @@ const LONG_US: u64 = 3 * SECOND;
 
 /// Only the last node holds upgrades.
 fn start(seed: u64, release: u16) -> Result<World, Violation> {
-    let mut setup = Setup::new(NODES as u64).seed(seed).log_entries(8);
+    start_with(Setup::new(NODES as u64).seed(seed).log_entries(8), release)
+}
+
+fn start_with(mut setup: Setup, release: u16) -> Result<World, Violation> {
     setup.plan.upgrade = Some(UpgradePlan {
         holders: vec![LAST],
         ..UpgradePlan::from_version(release)
@@ -139,6 +143,23 @@ fn a_switch_that_was_cut_off_is_not_repeated_after_a_rollback(seed: u64) -> Resu
     world.rejoin(leader);
     check_held(&mut world)?;
     check_held(&mut world)
+}
+
+/// The controller keeps one session, so the later registrations push out that of its leader.
+fn a_forgotten_session_does_not_stop_a_switch(seed: u64) -> Result<(), Violation> {
+    let mut setup = Setup::new(NODES as u64).seed(seed);
+    setup.plan.store.sessions_max = 1;
+    let mut world = start_with(setup, OLD)?;
+    for node in 0..NODES {
+        restart(&mut world, node, NEW)?;
+    }
+    world.transfer_leader(CONTROLLER, 0)?;
+    check_held(&mut world)?;
+    assert_eq!(world.ask_to_finish_upgrade(0), Some(UpgradeObstacles::default()));
+    world.wait_until("one request finishes an upgrade", SECOND, |world| {
+        world.cluster_version(0) == Some(NEW)
+    })?;
+    Ok(())
 }
 
 fn a_new_cluster_is_not_held(seed: u64) -> Result<(), Violation> {
