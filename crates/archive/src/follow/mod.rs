@@ -19,13 +19,14 @@ mod progress;
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_client::Client;
 use quorate_storage::{ClusterId, ShardId};
 use tokio::task::JoinSet;
 
+use crate::writer::now_ms;
 use crate::{IDLE_INTERVAL, PIECE_BYTES, Writer};
 use cluster::{Cluster, Page};
 pub use progress::{Progress, Round};
@@ -364,9 +365,4 @@ impl Archiver<'_> {
             result => result.map(Some),
         }
     }
-}
-
-fn now_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.map_or(0, |since| since.as_millis() as u64)
 }
