@@ -56,7 +56,7 @@ counts! {
         filled: u64,
         /// Periodic checks at which a store considered its disk slow.
         seen_slow: u64,
-        /// Those among them at which it considered it hung.
+        /// Periodic checks at which a store considered its disk hung. They also count as slow.
         seen_hung: u64,
         /// Changes of the placement.
         placement: PlacementCounts,

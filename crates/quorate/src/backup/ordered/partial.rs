@@ -20,11 +20,11 @@ use crate::migrate::Existing;
 /// What happens to the keys that the key space has before the restore.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(in crate::backup) enum OldKeys {
-    /// All stay as they are.
+    /// Existing keys stay as they are.
     Keep,
-    /// Those that the backup has too get its values.
+    /// A key that is also in the backup gets the backup's value. Other keys stay as they are.
     Replace,
-    /// All are deleted first. No client may use the key space until the restore has ended.
+    /// All existing keys are deleted first. No client may use the key space until the restore has ended.
     Delete,
 }
 
