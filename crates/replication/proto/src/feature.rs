@@ -11,7 +11,7 @@ pub const CLUSTER_VERSION_MIN: u16 = 1;
 
 /// The newest cluster version that this build supports. It is also its newest peer protocol version, which is how other
 /// nodes learn what it supports.
-pub const CLUSTER_VERSION_MAX: u16 = 15;
+pub const CLUSTER_VERSION_MAX: u16 = 16;
 
 /// A feature that requires a minimum cluster version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -103,6 +103,20 @@ pub enum Feature {
     Archives,
     /// Stores report to each other how fast their disks are.
     DiskHealth,
+    /// Heartbeats report how busy shards are, how large disks are, and how far stores are from each other.
+    UsageReports,
+    /// The controller orders splits, and shards remember which of their borders were made automatically.
+    ScheduledSplits,
+    /// Neighboring shards can be merged.
+    Merges,
+    /// A database that has keys can move to a dedicated shard.
+    MovableDatabases,
+    /// Cross-shard transactions lock keys instead of slots, and have several coordinators.
+    Coordinators,
+    /// Published messages go only to the stores that have matching subscribers.
+    DirectedMessages,
+    /// A transaction on ordered keys of one shard commits in one log entry.
+    OnePhaseCommit,
 }
 
 impl Feature {
@@ -151,6 +165,13 @@ impl Feature {
             | Feature::ReadOnlyScripts
             | Feature::FetchesAtShards => 14,
             Feature::Archives | Feature::DiskHealth => 15,
+            Feature::UsageReports
+            | Feature::ScheduledSplits
+            | Feature::Merges
+            | Feature::MovableDatabases
+            | Feature::Coordinators
+            | Feature::DirectedMessages
+            | Feature::OnePhaseCommit => 16,
         }
     }
 }
