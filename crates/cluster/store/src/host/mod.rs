@@ -156,6 +156,7 @@ impl Host {
 
     pub(crate) fn send(&mut self, (to, message): (StoreId, PeerMessage)) {
         if self.worker().is_first() || self.peers.has_worker_links(to) && !is_relayed(&message) {
+            self.counters.messages_sent += 1;
             self.out.sends.push((to, message));
         } else if let Some(link) = self.peers.link(to) {
             self.team.tell(FIRST_WORKER, Note::Send { to, link, message });

@@ -92,6 +92,7 @@ impl ReplicaCopy {
             Attempt::Done(executed, batch) => JobOutput::Ran(Box::new(Ran {
                 executed,
                 summary: Summary::of(&batch.changes),
+                row_count: batch.changes.len() as u64,
                 rows: PreparedBatch::new(batch)?,
             })),
             Attempt::TooLong => JobOutput::TooLong,

@@ -52,6 +52,7 @@ pub(crate) enum JobOutput {
 pub(crate) struct Ran {
     pub(crate) executed: Executed,
     pub(crate) rows: PreparedBatch,
+    pub(crate) row_count: u64,
     pub(crate) summary: Summary,
 }
 

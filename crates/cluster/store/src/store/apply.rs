@@ -164,8 +164,10 @@ impl Store {
         let Ran {
             mut executed,
             rows,
+            row_count,
             mut summary,
         } = *ran;
+        self.host.counters.rows_written += row_count;
         let is_tracked = self.services.pubsub.listening.are_keys_wanted() && replica.is_leader();
         let commands = executed.command_count() as u64;
         let has_flushed = replica.adopt(&mut executed, is_tracked, batch);
@@ -208,6 +210,7 @@ impl Store {
         // Before the entries themselves: if a power loss keeps any of them, the store still knows the version.
         host.note_version(batch.version)?;
         let rows = std::mem::take(&mut batch.rows);
+        host.counters.rows_written += rows.changes.len() as u64;
         let seq = match of_job {
             None => host.engine.write(rows)?,
             // A1: one batch, or a restart could run the entries again.

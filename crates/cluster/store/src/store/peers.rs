@@ -104,6 +104,7 @@ impl Store {
         from: StoreId,
         message: PeerMessage,
     ) -> Result<(), StoreError> {
+        self.host.counters.messages_received += 1;
         if self.users.ignores(from, times.mono_us) && !matches!(message, PeerMessage::Users(_)) {
             return Ok(());
         }
@@ -125,6 +126,7 @@ impl Store {
         message: PeerMessage,
     ) -> Result<(), StoreError> {
         let (from, _) = sender;
+        self.host.counters.messages_received += 1;
         // A message of an old link could arrive after those of a later connection or process (K3).
         if self.link(from) != Some(link) || !self.users.admits(sender, &message, times.mono_us) {
             return Ok(());
