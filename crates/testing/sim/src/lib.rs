@@ -32,6 +32,7 @@
 //! | [`script`] | the API for tests that control a cluster step by step |
 //! | `run`, `trace`, `panics` | running one seed, its trace, and catching panics |
 //! | `batch`, `shrink` | running many seeds, and shrinking a failing run |
+//! | `prices`, `throughput` | what work costs in processor time, and measuring a cluster's throughput at those prices |
 
 mod batch;
 mod checker;
@@ -45,10 +46,12 @@ mod oracle;
 mod ordered;
 mod panics;
 mod plan;
+mod prices;
 mod queues;
 mod run;
 pub mod script;
 mod shrink;
+mod throughput;
 mod trace;
 mod transactions;
 mod violation;
@@ -69,9 +72,11 @@ pub use plan::{
     BulkPlan, ClientNetPlan, Delays, DiskPlan, Fault, LoadPlan, NetPlan, Options, OrderedPlan, Plan, Profile,
     QueuePlan, Size, TransactionPlan, UpgradePlan,
 };
+pub use prices::{Item, Prices, real_prices};
 pub use run::{Failure, Report, run, run_recorded};
 pub use script::{Call, Ended, Retry, SECOND, Setup};
 pub use shrink::shrink;
+pub use throughput::{Benchmark, BenchmarkLoad, Throughput};
 pub use trace::Sink;
 pub use violation::Violation;
 pub use workload::Outcomes;

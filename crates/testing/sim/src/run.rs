@@ -12,7 +12,7 @@ use crate::workload::Outcomes;
 use crate::world::World;
 
 /// The property that a panic violates.
-const ASSERTION: &str = "no assertion fails";
+pub(crate) const ASSERTION: &str = "no assertion fails";
 
 /// The safety phase is extended to at most this multiple of its planned length if clients completed too few operations.
 const LONGEST: u64 = 8;

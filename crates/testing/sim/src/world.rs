@@ -5,7 +5,7 @@ use quorate_proto::{PeerMessage, Service};
 use quorate_storage::{ClusterId, Identity, Incarnation, StoreId};
 use quorate_store::{Bootstrap, ClientOutcome, RequestId, ShardRoute};
 
-use crate::cluster::{Clock, Cluster, Event, Network, Node, Sim};
+use crate::cluster::{Clock, Cluster, Event, Network, Node, Sim, Turn};
 use crate::counts::Counts;
 use crate::faults::Faults;
 use crate::load::Load;
@@ -173,9 +173,15 @@ impl World {
             ..
         } = self;
         match event {
-            Event::Turn { node, life } | Event::Due { node, life, .. }
+            Event::Turn { node, life }
+            | Event::TurnEnds { node, life, .. }
+            | Event::Due { node, life, .. }
                 if !cluster.nodes[node].is_alive(life) => {}
             Event::Turn { node, .. } => return self.turn(node),
+            Event::TurnEnds { node, turn, .. } => {
+                cluster.nodes[node].free_worker(&mut cluster.sim, &turn);
+                return self.end_turn(node, *turn);
+            }
             Event::Due { node, what, .. } => return cluster.due(node, what),
             Event::Deliver {
                 from,
@@ -242,19 +248,27 @@ impl World {
         }
     }
 
-    /// Runs one turn (one iteration of a node's event loop), and shows its effects to the oracles, the fault injector
-    /// and the workloads.
+    /// Runs one turn (one iteration of a node's event loop), and shows its effects to the oracles and the fault
+    /// injector.
     fn turn(&mut self, node: usize) -> Result<(), Violation> {
         let cluster = &mut self.cluster;
         let Some(mut turn) = cluster.nodes[node].turn(&mut cluster.sim) else {
             return Ok(());
         };
-        self.oracles
-            .turned(cluster, &mut self.load.workload, node, &turn)?;
+        if cluster.sim.plan.has_oracles {
+            self.oracles
+                .turned(cluster, &mut self.load.workload, node, &turn)?;
+        }
         self.faults
             .turned(cluster, node, &turn, self.oracles.configs.newest().num);
         self.queues.turned(cluster, node, &mut turn)?;
-        cluster.send(node, &mut turn);
+        let ended = cluster.nodes[node].hold(&mut cluster.sim, turn);
+        ended.map_or(Ok(()), |turn| self.end_turn(node, turn))
+    }
+
+    /// Carries out the effects of a turn: its messages, its replies and its I/O.
+    fn end_turn(&mut self, node: usize, mut turn: Turn) -> Result<(), Violation> {
+        self.cluster.send(node, &mut turn);
         for (id, outcome) in turn.replies.drain(..) {
             self.answered(node, id, &outcome)?;
         }
@@ -270,7 +284,7 @@ impl World {
         }
         self.operators.users.turned(cluster, node, turn.mono_us)?;
         cluster.nodes[node].end_turn(&mut cluster.sim, &turn);
-        if turn.ticked {
+        if turn.ticked && cluster.sim.plan.has_oracles {
             self.oracles.ticked(cluster, node)?;
         }
         cluster.end_shutdown(node);

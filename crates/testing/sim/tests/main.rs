@@ -14,5 +14,6 @@ mod scenarios;
 mod script;
 mod seeds;
 mod snapshots;
+mod throughput;
 mod timing;
 mod workers;

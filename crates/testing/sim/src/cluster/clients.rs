@@ -22,7 +22,7 @@ impl Cluster {
     }
 
     /// Sends commands as one pipeline.
-    pub(crate) fn send_commands(&mut self, connection: Connection, commands: &[Vec<String>]) {
+    pub(crate) fn send_commands(&mut self, connection: Connection, commands: &[Vec<impl AsRef<[u8]>>]) {
         let limits = self.sim.plan.transactions.unwrap_or_default().limits;
         self.connections
             .send((&mut self.sim, &mut self.nodes), connection, commands, limits);

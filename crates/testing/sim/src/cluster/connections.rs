@@ -92,6 +92,10 @@ impl Connections {
         self.replies.remove(&connection).unwrap_or_default()
     }
 
+    pub(crate) fn take_all_replies(&mut self) -> BTreeMap<Connection, Vec<(u64, Reply)>> {
+        std::mem::take(&mut self.replies)
+    }
+
     /// Records that the server closed a connection.
     pub(super) fn closed(&mut self, connection: Connection) {
         self.open.remove(&connection);

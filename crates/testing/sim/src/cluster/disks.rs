@@ -194,7 +194,7 @@ impl Disks {
 }
 
 /// The payload bytes of a log operation. Everything else is negligible.
-fn payload_bytes(op: &LogOp) -> u64 {
+pub(super) fn payload_bytes(op: &LogOp) -> u64 {
     let LogOp::Append { entries, .. } = op else {
         return 0;
     };

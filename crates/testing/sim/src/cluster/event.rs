@@ -5,6 +5,7 @@ use quorate_storage::StoreId;
 use quorate_storage::engine::BatchSeq;
 use quorate_store::ClientOutcome;
 
+use super::turn::Turn;
 use crate::plan::Strike;
 use crate::rng::Rng;
 
@@ -12,6 +13,8 @@ use crate::rng::Rng;
 pub(crate) enum Event {
     /// A process runs one iteration of its event loop, unless it has ended.
     Turn { node: usize, life: u64 },
+    /// The cost of a worker's turn has passed, so its effects happen, unless the process has ended.
+    TurnEnds { node: usize, life: u64, turn: Box<Turn> },
     /// A timer or I/O of a process completes, unless the process has ended.
     Due { node: usize, life: u64, what: Due },
     /// A message arrives, if its connection is still open.

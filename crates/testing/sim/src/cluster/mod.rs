@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `sim`, `event`, `queue` | shared state: the plan, virtual time, the event queue, randomness, the trace |
 //! | `node`, `disks`, `damage`, `clock`, `process`, `worker`, `turn`, `scripts`, `jobs` | a machine and the process on it |
+//! | `meter` | the processor time of a worker, if work has prices |
 //! | `network`, `relaying`, `message`, `filter`, `batch_step` | connections and messages between nodes |
 //! | `clients`, `connections`, `sessions` | connections of Redis clients, and the server's sessions at their other end |
 //! | `requests`, `translation` | requests as Redis commands, and replies as outcomes |
@@ -24,6 +25,7 @@ mod event;
 mod filter;
 mod jobs;
 mod message;
+mod meter;
 mod network;
 mod node;
 mod process;

@@ -211,6 +211,7 @@ impl Node {
             options,
             log_options: sim.plan.log.clone(),
             large_batch_bytes: sim.plan.disk.large_batch_bytes,
+            prices: sim.plan.prices,
             bootstrap,
             disk: &self.disks.log,
             engine: &self.disks.engine,
@@ -294,20 +295,26 @@ impl Node {
         }
     }
 
-    /// Schedules a turn, unless one is scheduled or the process is paused.
+    /// Schedules a turn, unless one is scheduled or the process is paused or busy.
     pub(crate) fn wake(&mut self, sim: &mut Sim) {
-        let delay_us = sim.rng.below(100);
-        if !self.turn_planned && sim.now_us >= self.paused_until_us {
+        // The random delay stands for the time that work takes, unless that has prices.
+        let delay_us = sim.plan.prices.map_or_else(|| sim.rng.below(100), |_| 0);
+        if !self.turn_planned && self.may_run(sim.now_us) {
             self.turn_planned = true;
             let (node, life) = (self.at, self.life);
             sim.after(delay_us, Event::Turn { node, life });
         }
     }
 
-    /// Runs one iteration of the process's event loop, unless it is paused.
+    fn may_run(&self, now_us: u64) -> bool {
+        let is_busy = |process: &Process| process.is_busy(self.clock.times(now_us).mono_us);
+        !self.is_paused(now_us) && !self.process.as_ref().is_some_and(is_busy)
+    }
+
+    /// Runs one iteration of the process's event loop, unless it is paused or busy.
     pub(crate) fn turn(&mut self, sim: &mut Sim) -> Option<Turn> {
         self.turn_planned = false;
-        if sim.now_us < self.paused_until_us {
+        if !self.may_run(sim.now_us) {
             return None;
         }
         sim.counts.turns += 1;
@@ -326,6 +333,28 @@ impl Node {
         sim.counts.coverage += turn.coverage;
         self.disks.wrote(&sim.plan, &turn.log);
         Some(turn)
+    }
+
+    /// Holds a turn's effects back while its worker is busy. Returns the turn if it has ended already.
+    pub(crate) fn hold(&mut self, sim: &mut Sim, turn: Turn) -> Option<Turn> {
+        let Some((_, busy_us)) = turn.busy.filter(|_| turn.stop.is_none()) else {
+            return Some(turn);
+        };
+        let (node, life, turn) = (self.at, self.life, Box::new(turn));
+        sim.after(busy_us, Event::TurnEnds { node, life, turn });
+        // Other workers may have work.
+        self.wake(sim);
+        None
+    }
+
+    /// Frees the worker of a turn that was held back.
+    pub(crate) fn free_worker(&mut self, sim: &mut Sim, turn: &Turn) {
+        if let (Some(process), Some((worker, _))) = (&mut self.process, turn.busy)
+            && let Some(meter) = &mut process.workers[worker].meter
+        {
+            meter.is_busy = false;
+        }
+        self.wake(sim);
     }
 
     /// Schedules the completion of the I/O, scripts and jobs that a turn started, and the next tick.

@@ -1,7 +1,8 @@
 //! A simulated server process: its workers, their shared engine, and the messages between them.
 //!
 //! In one event-loop turn of the process, the workers run in random order until none has work left. To simulate thread
-//! scheduling, a worker is occasionally descheduled, until the next tick at most.
+//! scheduling, a worker is occasionally descheduled, until the next tick at most. If work has prices, a turn of the
+//! process is that of one worker instead, which is then busy for its cost (`meter`).
 //!
 //! Codes such as L1 name rules in `docs/internals/rules.md`.
 
@@ -21,10 +22,12 @@ use quorate_store::{
 };
 use quorate_transport::PeerEvent;
 
+use super::meter::Meter;
 use super::relaying::Relaying;
 use super::sessions::{Arrival, Sessions};
 use super::turn::{Connection, Stop, Turn};
 use super::worker::{ROUNDS_MAX, Worker};
+use crate::prices::Prices;
 use crate::rng::Rng;
 
 /// A worker is descheduled in one of this many turns.
@@ -82,6 +85,7 @@ pub(crate) struct Startup<'a> {
     pub(crate) options: StoreOptions,
     pub(crate) log_options: LogOptions,
     pub(crate) large_batch_bytes: Option<u64>,
+    pub(crate) prices: Option<Prices>,
     pub(crate) bootstrap: &'a Bootstrap,
     pub(crate) disk: &'a SimDisk,
     pub(crate) engine: &'a ModelDisk,
@@ -151,7 +155,7 @@ impl Process {
             let queue = startup
                 .large_batch_bytes
                 .map_or_else(LogQueue::default, LogQueue::with_steps_from);
-            Worker::new(store, log, queue, sessions)
+            Worker::new(store, log, queue, sessions, startup.prices.map(Meter::new))
         });
         let mut process = Self {
             workers: workers.collect(),
@@ -301,6 +305,16 @@ impl Process {
         knows(&mut self.workers[0].store, peer, disk)
     }
 
+    /// Whether a turn must wait for a busy worker. A tick waits for all of them, so that each takes it at once, and none
+    /// gets two ticks too close together (L1).
+    pub(super) fn is_busy(&self, mono_us: u64) -> bool {
+        if mono_us >= self.next_tick_us {
+            self.workers.iter().any(Worker::is_busy)
+        } else {
+            self.workers.iter().all(Worker::is_busy)
+        }
+    }
+
     /// Runs one turn. If the process stops midway, the effects up to that point still count.
     pub(crate) fn turn(&mut self, times: Times, tick_us: u64) -> Turn {
         let mut turn = Turn {
@@ -314,7 +328,10 @@ impl Process {
             self.workers
                 .iter_mut()
                 .for_each(|worker| worker.descheduled_until_us = 0);
-        } else if self.workers.len() > 1 && self.rng.one_in(DESCHEDULE_ONE_IN) {
+        } else if self.workers.len() > 1
+            && self.workers[0].meter.is_none()
+            && self.rng.one_in(DESCHEDULE_ONE_IN)
+        {
             let number = self.rng.below(self.workers.len() as u64) as usize;
             self.workers[number].descheduled_until_us = times.mono_us + self.rng.range_log(20, tick_us);
         }
@@ -324,17 +341,19 @@ impl Process {
         }
         turn.stop = self.work(times, &mut turn).err();
         if turn.ticked && turn.stop.is_none() {
-            let mut deadlines = self.workers.iter_mut().map(|worker| &mut worker.deadlines);
-            turn.stop = deadlines.find_map(|deadlines| deadlines.check(times, tick_us).err());
+            // If work has prices, only one worker has taken the tick so far.
+            let mut ticked = self.workers.iter_mut().filter(|worker| worker.inbox.is_empty());
+            turn.stop = ticked.find_map(|worker| worker.deadlines.check(times, tick_us).err());
         }
-        let workers = self.workers.iter_mut();
+        // The end of a busy worker's turn begins another one anyway.
+        let workers = self.workers.iter_mut().filter(|worker| !worker.is_busy());
         let alarm_us = workers
             .filter_map(|worker| worker.store.check_alarm(times.mono_us))
             .min();
         let waiting = self
             .workers
             .iter()
-            .filter(|worker| worker.has_work() || worker.store.has_backlog());
+            .filter(|worker| !worker.is_busy() && (worker.has_work() || worker.store.has_backlog()));
         turn.resume_us = waiting
             .map(|worker| worker.descheduled_until_us.saturating_sub(times.mono_us))
             .chain(alarm_us)
@@ -363,8 +382,7 @@ impl Process {
             }
             let first = self.rng.below(count as u64) as usize;
             let mut numbers = (first..count).chain(0..first);
-            let runs = |worker: &Worker| worker.has_work() && worker.descheduled_until_us <= times.mono_us;
-            let Some(number) = numbers.find(|number| runs(&self.workers[*number])) else {
+            let Some(number) = numbers.find(|number| self.workers[*number].is_runnable(times.mono_us)) else {
                 return Ok(());
             };
             let worked = self.workers[number].work(times, turn);
@@ -376,6 +394,9 @@ impl Process {
             worked?;
             for (to, message) in std::mem::take(self.workers[number].store.mail()) {
                 self.workers[to].mail.push_back(message);
+            }
+            if turn.busy.is_some() {
+                return Ok(());
             }
         }
         Err(Stop::Broken(format!(

@@ -242,6 +242,7 @@ impl Open {
             at += length;
             turn.received.push((connection, reply));
         }
+        turn.reply_bytes += at as u64;
         self.partial.drain(..at);
     }
 }

@@ -85,7 +85,7 @@ impl From<StoreError> for Stop {
 }
 
 /// The effects of a turn, in order.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Turn {
     /// The node's monotonic time.
     pub(crate) mono_us: u64,
@@ -103,6 +103,8 @@ pub(crate) struct Turn {
     pub(crate) replies: Vec<(RequestId, ClientOutcome)>,
     /// The sessions' replies.
     pub(crate) received: Vec<(Connection, Reply)>,
+    /// The length of those replies.
+    pub(crate) reply_bytes: u64,
     pub(crate) closed: Vec<Connection>,
     /// The commands of the writes that sessions submitted.
     pub(crate) runs: Vec<(Connection, Run)>,
@@ -126,6 +128,8 @@ pub(crate) struct Turn {
     pub(crate) begin_sync: Vec<usize>,
     /// The time until a descheduled worker with pending work runs again, or until a store's alarm.
     pub(crate) resume_us: Option<u64>,
+    /// If work has prices: the one worker that ran, and the microseconds for which that keeps it busy.
+    pub(crate) busy: Option<(usize, u64)>,
     /// Why the process stopped, if it did.
     pub(crate) stop: Option<Stop>,
 }

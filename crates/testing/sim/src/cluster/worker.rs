@@ -23,6 +23,7 @@ use quorate_store::{
 
 use super::deadlines::Deadlines;
 use super::jobs::Jobs;
+use super::meter::Meter;
 use super::scripts::Rounds;
 use super::sessions::{Driver, Sessions};
 use super::turn::{Connection, Stop, Turn};
@@ -64,6 +65,8 @@ pub(crate) struct Worker {
     pub(super) jobs: Jobs,
     /// The worker is descheduled until this monotonic time.
     pub(super) descheduled_until_us: u64,
+    /// `None` if work takes no time.
+    pub(crate) meter: Option<Meter>,
 }
 
 impl Worker {
@@ -72,6 +75,7 @@ impl Worker {
         log: RaftLog<PrefixedDisk<SimDisk>>,
         queue: LogQueue,
         sessions: Sessions,
+        meter: Option<Meter>,
     ) -> Self {
         Self {
             store,
@@ -88,6 +92,7 @@ impl Worker {
             rounds: Rounds::default(),
             jobs: Jobs::default(),
             descheduled_until_us: 0,
+            meter,
         }
     }
 
@@ -99,6 +104,19 @@ impl Worker {
             || !self.rounds.ended.is_empty()
             || !self.jobs.ended.is_empty()
             || self.store.has_work()
+    }
+
+    /// Whether it is still paying for its last turn.
+    pub(super) fn is_busy(&self) -> bool {
+        self.meter.as_ref().is_some_and(|meter| meter.is_busy)
+    }
+
+    pub(super) fn is_runnable(&self, now_us: u64) -> bool {
+        match &self.meter {
+            // The server does not sleep while it has a backlog, so it pays for those turns too.
+            Some(meter) => !meter.is_busy && (self.has_work() || self.store.has_backlog()),
+            None => self.has_work() && self.descheduled_until_us <= now_us,
+        }
     }
 
     pub(crate) fn has_mail(&self) -> bool {
@@ -145,6 +163,9 @@ impl Worker {
 
     pub(super) fn work(&mut self, times: Times, turn: &mut Turn) -> Result<(), Stop> {
         let before = self.store.engine().waiting_reads();
+        if let Some(meter) = &mut self.meter {
+            meter.begin(&self.inbox, &self.sessions.arrivals);
+        }
         // The sessions borrow the rest of the worker while they run.
         let mut sessions = std::mem::take(&mut self.sessions);
         let result = self.run_store(&mut sessions, times, turn);
@@ -153,6 +174,9 @@ impl Worker {
         result?;
         if self.store.engine().waiting_reads() > before {
             return Err(Stop::Broken("a turn may wait for the engine's disk (J5)".into()));
+        }
+        if let Some(meter) = &mut self.meter {
+            turn.busy = Some((self.store.worker().number, meter.end(turn, self.store.counters())));
         }
         Ok(())
     }

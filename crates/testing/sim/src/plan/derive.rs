@@ -139,6 +139,8 @@ impl Plan {
             upgrade: None,
             round_us: None,
             job_us: None,
+            prices: None,
+            has_oracles: true,
             has_idle_periods,
         };
         plan.add_damage(seed, profile, options);

@@ -20,6 +20,8 @@ use quorate_resp::ClientLimits;
 use quorate_storage::log::LogOptions;
 use quorate_store::{LeaseTiming, StoreOptions};
 
+use crate::prices::Prices;
+
 pub use bulk::BulkPlan;
 pub use fault::Fault;
 pub use options::{Options, Size};
@@ -216,6 +218,10 @@ pub struct Plan {
     pub round_us: Option<u64>,
     /// A fixed duration for every background job, in virtual microseconds. `None` for random durations.
     pub job_us: Option<u64>,
+    /// What workers pay for their work. `None`: it takes no time.
+    pub prices: Option<Prices>,
+    /// Whether the oracles check each step. They also keep the replicas' status, which faults and scripted tests need.
+    pub has_oracles: bool,
     /// Whether the key-value clients have common idle periods, so that shards hibernate.
     pub has_idle_periods: bool,
     /// The length of the safety phase, in virtual microseconds.

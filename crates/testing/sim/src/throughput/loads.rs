@@ -1,0 +1,128 @@
+//! The operations whose throughput is measured.
+
+use std::fmt;
+use std::pin::Pin;
+use std::str::FromStr;
+
+use bytes::Bytes;
+use quorate_client_core::Error;
+use quorate_client_core::ordered::{Transaction, Txn};
+
+use super::link::ClientLink;
+use crate::rng::Rng;
+
+const KEYS: u64 = 1_000_000;
+const VALUE: Bytes = Bytes::from_static(&[b'v'; 128]);
+/// Their slots, 3300 and 15495, are far apart, so that they are in different shards.
+const HOT_KEYS: [&str; 2] = ["b", "a"];
+const BUSY_DATABASES: u64 = 9;
+
+pub(super) type Operation = Pin<Box<dyn Future<Output = Result<(), Error>>>>;
+
+/// What each client of a [`Benchmark`](crate::Benchmark) does again and again. Keys are drawn from a million, and values
+/// have 128 bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum BenchmarkLoad {
+    /// `SET` of a random key.
+    Keys,
+    /// `MULTI` with a `SET` of each of two random keys.
+    Transactions,
+    /// `SET` of a random key. The clients are spread over databases 1 to 9.
+    Databases,
+    /// An optimistic transaction that reads and writes two random ordered keys. It takes TiKV's steps, but by the client
+    /// library's commands, since gRPC is not simulated.
+    Tikv,
+    /// As `Transactions`, always on the same two keys.
+    Hot,
+    /// As `Transactions`, on keys with a Zipf distribution: the most frequent of them is in every tenth transaction.
+    Skewed,
+}
+
+impl BenchmarkLoad {
+    /// All loads.
+    pub const ALL: [Self; 6] = [
+        Self::Keys,
+        Self::Transactions,
+        Self::Databases,
+        Self::Tikv,
+        Self::Hot,
+        Self::Skewed,
+    ];
+
+    /// Its name on the command line.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Keys => "keys",
+            Self::Transactions => "transactions",
+            Self::Databases => "databases",
+            Self::Tikv => "tikv",
+            Self::Hot => "hot",
+            Self::Skewed => "skewed",
+        }
+    }
+
+    /// The operations per second under which a cluster with so many workers settles: few, but enough for the schedulers.
+    pub(super) fn light_per_second(self, workers: u64) -> u64 {
+        let per_worker = if self == Self::Tikv { 8 } else { 24 };
+        per_worker * workers.max(6)
+    }
+
+    /// What a new connection does first. Clients with consecutive numbers get different databases.
+    pub(super) fn greeting(self, link: &ClientLink, number: u64) -> Option<Operation> {
+        let database = (1 + number % BUSY_DATABASES).to_string();
+        (self == Self::Databases).then(|| pipeline(link, vec![vec!["SELECT".into(), database.into()]]))
+    }
+
+    pub(super) fn operation(self, link: &ClientLink, rng: &mut Rng) -> Operation {
+        let keys = [0, 1].map(|nth| match self {
+            Self::Hot => HOT_KEYS[nth].into(),
+            Self::Skewed => key(rng.range_log(1, KEYS)),
+            _ => key(rng.below(KEYS)),
+        });
+        if self == Self::Tikv {
+            return Box::pin(read_and_write(Txn::new(link.clone()), keys));
+        }
+        let [first, second] = keys.map(|key| vec!["SET".into(), key, VALUE]);
+        let commands = match self {
+            Self::Keys | Self::Databases => vec![first],
+            _ => vec![vec!["MULTI".into()], first, second, vec!["EXEC".into()]],
+        };
+        pipeline(link, commands)
+    }
+}
+
+fn key(number: u64) -> Bytes {
+    format!("key:{number:06}").into()
+}
+
+fn pipeline(link: &ClientLink, commands: Vec<Vec<Bytes>>) -> Operation {
+    let link = link.clone();
+    Box::pin(async move { link.send(commands).await.map(drop) })
+}
+
+async fn read_and_write(txn: Txn<ClientLink>, keys: [Bytes; 2]) -> Result<(), Error> {
+    let work = async |transaction: &mut Transaction<ClientLink>| {
+        for key in &keys {
+            transaction.get(key).await?;
+            transaction.put(key, VALUE);
+        }
+        Ok(())
+    };
+    txn.transaction(work).await
+}
+
+impl fmt::Display for BenchmarkLoad {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.name())
+    }
+}
+
+impl FromStr for BenchmarkLoad {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let found = Self::ALL.into_iter().find(|load| load.name() == text);
+        found.ok_or_else(|| format!("the loads are {}", Self::ALL.map(Self::name).join(", ")))
+    }
+}
