@@ -1,12 +1,14 @@
 //! `sim`: simulates whole clusters from seeds and checks every property. See docs/internals/testing.md.
 
+mod throughput;
+
 use std::fs::File;
 use std::io::{BufWriter, Stdout, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use clap::Args;
+use clap::{Args, Subcommand};
 use quorate_linearizability::{History, ModelKind, write_history};
 use quorate_sim::{
     Batch, Counts, Fault, Options, PlacementCounts, Profile, Report, Sink, Size, Summary, TransactionCounts,
@@ -23,6 +25,7 @@ const SHRINK_ATTEMPTS: u64 = 200;
 
 /// `sim`
 #[derive(Args, Clone, Debug)]
+#[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = "Profiles:
   calm          no faults; clocks drift, and messages and syncs take time
   lossy         lost, late and repeated messages, partitions, paused processes
@@ -40,6 +43,8 @@ const SHRINK_ATTEMPTS: u64 = 200;
 The seed decides everything that happens in a run. If a run fails, the command prints how to repeat it with a trace of all \
                   events. See docs/internals/testing.md.")]
 pub struct SimArgs {
+    #[command(subcommand)]
+    command: Option<SimCommand>,
     /// Kinds of faults to inject: one of the profiles below, or `all` to run them one after the other
     #[arg(long, short, default_value = "everything", value_name = "P", value_parser = parse_profiles)]
     profile: Profiles,
@@ -99,6 +104,12 @@ pub struct SimArgs {
     skip_faults: Vec<u64>,
 }
 
+#[derive(Subcommand, Clone, Debug)]
+enum SimCommand {
+    /// Measure how many operations simulated clusters of several sizes complete per second
+    Throughput(throughput::ThroughputArgs),
+}
+
 #[derive(Clone, Debug)]
 struct Profiles(Vec<Profile>);
 
@@ -140,6 +151,9 @@ fn parse_seconds(text: &str) -> Result<u64, String> {
 
 /// Simulates, and fails if a property does not hold.
 pub fn run(args: SimArgs) -> Result<(), Failure> {
+    if let Some(SimCommand::Throughput(args)) = &args.command {
+        return throughput::run(args);
+    }
     let options = Options {
         size: if args.short { Size::Short } else { Size::Full },
         nodes: args.nodes,
