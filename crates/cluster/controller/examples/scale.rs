@@ -137,6 +137,7 @@ fn beat(store: u64, seq: u64, term: u64, shards: impl Iterator<Item = u64>) -> H
             members: (0..3).map(member).collect(),
             bytes: Some(1 << 20),
             load: None,
+            usage: None,
         }
     };
     Heartbeat {
@@ -151,6 +152,7 @@ fn beat(store: u64, seq: u64, term: u64, shards: impl Iterator<Item = u64>) -> H
             is_full: false,
             is_slow: false,
             tells_after_ms: 3_500,
+            usage: None,
         },
         shards: shards.map(word).collect(),
     }

@@ -114,6 +114,7 @@ mod tests {
             is_full: false,
             is_slow: false,
             tells_after_ms: 3_500,
+            usage: None,
         }
     }
 

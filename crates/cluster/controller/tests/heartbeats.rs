@@ -28,6 +28,7 @@ fn word(shard: u64, (start, end): (u16, u16), (version, conf_ver): (u64, u64)) -
         members: (1..=3).map(member).collect(),
         bytes: Some(100),
         load: None,
+        usage: None,
     }
 }
 

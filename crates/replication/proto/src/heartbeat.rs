@@ -13,8 +13,8 @@ use quorate_raft::{ReplicaId, Term};
 use quorate_request::Span;
 use quorate_storage::{Incarnation, ShardId, StoreId};
 
-use crate::codec::{AtMost, Fixed, wire};
-use crate::{Epoch, Manage, Service, ShardMember, StoreRecord};
+use crate::codec::{Added, AtMost, Fixed, wire};
+use crate::{Epoch, Manage, Service, ShardMember, ShardUsage, StoreRecord, StoreUsage};
 
 /// The most orders in one [`HeartbeatAnswer`]. The rest follow in the next.
 pub const ORDERS_MAX: usize = 64;
@@ -56,6 +56,8 @@ wire! {
         /// A replica on this store reports itself as a [`Survivor`](crate::Survivor) after this many milliseconds
         /// without a leader.
         pub tells_after_ms: u64,
+        /// Its disk, workers and distances. None before [`Feature::UsageReports`](crate::Feature::UsageReports).
+        pub usage: Option<StoreUsage> as Added,
     }
 
     /// The state of a shard, as its leader reports it.
@@ -77,6 +79,8 @@ wire! {
         pub bytes: Option<u64>,
         /// Reads and writes per second, lately. None until the leader has led for long enough to know.
         pub load: Option<u64>,
+        /// Its load as work, and its borders. None before [`Feature::UsageReports`](crate::Feature::UsageReports).
+        pub usage: Option<ShardUsage> as Added,
     }
 
     /// A store's current state, sent to a node that asks whether it may stop without costing any shard its majority. It

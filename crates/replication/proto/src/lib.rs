@@ -58,6 +58,7 @@ mod set;
 mod sets;
 mod shared_entry;
 mod stored;
+mod usage;
 mod users;
 
 pub use answer::{Answer, CommandError, ReadIndex};
@@ -138,4 +139,5 @@ pub use stored::{
     encode_payload, encode_recovery, encode_safe_point, encode_service, encode_shard_info,
     encode_snapshot_meta, encode_span, encode_store_record, encode_users,
 };
+pub use usage::{ShardUsage, ShardWork, StoreUsage};
 pub use users::{Asked, Edition, Users, UsersMessage};

@@ -102,6 +102,10 @@ wire! {
         } = 4,
         /// Splits the shard that has this key of an ordered key space. Answers Ok once a shard begins there.
         SplitAt(Address) = 56,
+        /// Splits the shard at the border that divides its requests, if the leader knows one (see
+        /// [`ShardUsage::has_load_border`](crate::ShardUsage::has_load_border)). Only sent as an
+        /// [`Order`](crate::Order), and only under [`Feature::ScheduledSplits`](crate::Feature::ScheduledSplits).
+        SplitByLoad = 200,
         /// Transfers leadership to a store. Answers Ok once the transfer has begun.
         Transfer {
             /// A store with a voter of the shard.

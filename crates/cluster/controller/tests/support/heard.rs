@@ -24,6 +24,7 @@ pub(crate) fn beat(
             is_full: false,
             is_slow: false,
             tells_after_ms: 3_500,
+            usage: None,
         },
         shards: shards.to_vec(),
     }
@@ -46,5 +47,6 @@ pub(crate) fn shard(id: u64, (start, end): (u16, u16), stores: &[u64], version: 
         members: stores.iter().map(member).collect(),
         bytes: None,
         load: None,
+        usage: None,
     }
 }

@@ -49,6 +49,7 @@ pub(crate) fn heartbeat_of(replica: &Replica) -> ShardHeartbeat {
         members: members_of(replica),
         bytes: replica.size.bytes(),
         load: replica.load.per_second(replica.raft.term()),
+        usage: None,
     }
 }
 
@@ -164,6 +165,7 @@ impl Control {
                 is_full: health.is_full,
                 is_slow: health.is_slow,
                 tells_after_ms: reports_after_ms(host),
+                usage: None,
             },
             shards: reports,
         };

@@ -86,6 +86,7 @@ pub(crate) fn manage(
             return Ok(());
         }
         Manage::SplitAt(border) => return request_split(host, shards, times, at, Some(border), None, write),
+        Manage::SplitByLoad => Err(CommandError::NotReady),
         Manage::Change { .. } | Manage::Abort if shards[at].is_splitting() => {
             Err(CommandError::SplitUnderWay)
         }

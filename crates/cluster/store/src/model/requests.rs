@@ -209,6 +209,7 @@ pub(crate) fn feature_of(body: &ForwardBody) -> Option<Feature> {
         ForwardBody::Write(op) => op.feature(),
         ForwardBody::Read(query) => query.feature(),
         ForwardBody::Manage(Manage::SplitAt(_)) => Some(Feature::OrderedKeys),
+        ForwardBody::Manage(Manage::SplitByLoad) => Some(Feature::ScheduledSplits),
         ForwardBody::Manage(_) => None,
     }
 }

@@ -174,7 +174,11 @@ pub(crate) fn wanted_by(
         Manage::Change { add, remove } => (add, remove),
         Manage::Abort if is_settled(conf, membership) => return Err(CommandError::NoChange),
         Manage::Abort if can_roll_back(conf, membership) => return Ok(membership.before.clone()),
-        Manage::Abort | Manage::Transfer { .. } | Manage::Split { .. } | Manage::SplitAt(_) => {
+        Manage::Abort
+        | Manage::Transfer { .. }
+        | Manage::Split { .. }
+        | Manage::SplitAt(_)
+        | Manage::SplitByLoad => {
             return Err(CommandError::ChangeUnderWay);
         }
     };

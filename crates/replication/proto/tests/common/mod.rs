@@ -647,6 +647,7 @@ impl Gen {
             is_full: self.bool(),
             is_slow: self.bool(),
             tells_after_ms: self.u64(),
+            usage: None,
         }
     }
     fn member(&mut self) -> ShardMember {
@@ -673,6 +674,7 @@ impl Gen {
             members: self.list(Gen::member),
             bytes: self.option(Self::u64),
             load: self.option(Self::u64),
+            usage: None,
         }
     }
     /// One of the three messages about a store's or replica's own state.

@@ -101,6 +101,7 @@ mod tests {
                 members: Vec::new(),
                 bytes: None,
                 load: None,
+                usage: None,
             },
             age_ms,
         }
