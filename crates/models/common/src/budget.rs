@@ -10,7 +10,7 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
-use quorate_storage::engine::{EngineError, Pairs, Seen, View};
+use quorate_storage::engine::{EngineError, Pairs, Seen, SizeSample, View};
 
 /// Each this many bytes of a value count as one additional row.
 pub const BYTES_PER_ROW: usize = 1024;
@@ -127,6 +127,15 @@ impl View for Budgeted<'_> {
             View::try_scan_reverse
         };
         self.counted(|| scan(self.view, start, end))
+    }
+
+    /// Sampling may read from the disk, so the reactor scans instead, within its budget.
+    fn sample_size(&self, start: &[u8], end: &[u8]) -> Result<SizeSample, EngineError> {
+        if !self.waits {
+            return SizeSample::of_scan(self.scan(start, end));
+        }
+        let sample = self.view.sample_size(start, end)?;
+        self.charge(sample.rows_read).map(|()| sample)
     }
 
     /// Free of charge, because it serves to read the rows that a transaction replaces, whose changes were charged.

@@ -17,6 +17,7 @@
 
 mod lsm;
 mod model;
+mod size_sample;
 pub mod suite;
 
 use std::ops::Bound;
@@ -26,6 +27,7 @@ use bytes::Bytes;
 
 pub use self::lsm::{EngineFigures, LsmEngine, LsmOptions, LsmSnapshot, PreparedBatch};
 pub use self::model::{FailedWrite, ModelDisk, ModelDurability, ModelEngine};
+pub use self::size_sample::SizeSample;
 
 /// The longest key.
 pub const KEY_BYTES_MAX: usize = u16::MAX as usize;
@@ -170,6 +172,11 @@ pub trait View {
     /// A best-effort multi-get, faster than one [`View::get`] per key: calls `seen` at most once for each key, in any
     /// order. Keys that are not cheaply available are skipped. `seen` must not use the view.
     fn peek(&self, _keys: &[&[u8]], _seen: &mut Seen<'_>) {}
+    /// Estimates the bytes of keys and values in `[start, end)`, and where they lie. A snapshot of [`LsmEngine`] samples
+    /// its tables, which takes about as long for any size. Other views scan the range.
+    fn sample_size(&self, start: &[u8], end: &[u8]) -> Result<SizeSample, EngineError> {
+        SizeSample::of_scan(self.scan(start, end))
+    }
     /// Charges CPU work that costs as much as reading `rows` rows. A view with a read budget returns
     /// [`EngineError::would_block`] if that exceeds the budget.
     fn charge(&self, _rows: u64) -> Result<(), EngineError> {
@@ -252,6 +259,10 @@ pub trait Engine: View + Send {
     fn reserve(&self, _bytes: u64) {}
     /// Free bytes of the engine's disk, if they are known.
     fn available_bytes(&self) -> Option<u64> {
+        None
+    }
+    /// The size of the engine's disk in bytes, if it is known.
+    fn capacity_bytes(&self) -> Option<u64> {
         None
     }
     /// Sizes and counters for metrics.

@@ -23,7 +23,7 @@ use super::tree::{Disk, Item, Tables};
 use crate::engine::{EngineError, KEY_BYTES_MAX, OWN, bounds};
 
 /// Values of at least this size are separated. Reading a smaller one needlessly costs only microseconds.
-const LARGE_BYTES: usize = 64 << 10;
+pub(super) const LARGE_BYTES: usize = 64 << 10;
 /// Stands in for a separated value. If the key has no separated value, these bytes are an ordinary value.
 pub(super) const MARKER: &[u8] = b"\xffapart\x9c\x47";
 

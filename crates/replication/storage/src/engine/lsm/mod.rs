@@ -375,6 +375,10 @@ impl Engine for LsmEngine {
         self.shared.space.available()
     }
 
+    fn capacity_bytes(&self) -> Option<u64> {
+        self.shared.space.size()
+    }
+
     fn compact(&self) {
         let mut layers = self.shared.layers();
         layers.is_full_compaction_requested = true;

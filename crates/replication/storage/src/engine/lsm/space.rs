@@ -59,6 +59,17 @@ impl DiskSpace {
         disk::available(&stat).ok()
     }
 
+    /// The bytes of the disk that are used or can be, if the file system reports them. Blocks that are reserved for
+    /// the superuser do not count.
+    pub(super) fn size(&self) -> Option<u64> {
+        let stat = rustix::fs::statvfs(&self.path).ok()?;
+        let used = stat
+            .f_blocks
+            .saturating_sub(stat.f_bfree)
+            .saturating_mul(stat.f_frsize);
+        Some(used.saturating_add(disk::available(&stat).ok()?))
+    }
+
     /// Whether this many bytes can be written.
     pub(super) fn has(&self, bytes: u64) -> bool {
         let needed = bytes.saturating_add(KEPT_FREE);

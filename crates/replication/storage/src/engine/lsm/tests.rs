@@ -2,6 +2,7 @@
 //! disk.
 
 mod dead_data;
+mod range_sizes;
 mod reads;
 mod tombstone_ranges;
 

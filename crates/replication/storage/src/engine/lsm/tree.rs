@@ -13,6 +13,7 @@ mod cache;
 mod file;
 mod filter;
 mod peek;
+mod range_size;
 mod reader;
 mod rows;
 mod run;
@@ -51,7 +52,7 @@ use super::space::DiskSpace;
 use super::writeback::{TableWatcher, Writeback};
 use super::{EngineFigures, LsmOptions};
 use crate::disk;
-use crate::engine::{Bounds, EngineError};
+use crate::engine::{Bounds, EngineError, SizeSample};
 
 /// The folder of the tables; each file's name is the table's number.
 const TABLES: &str = "tables";
@@ -132,6 +133,15 @@ impl Tables {
     /// Estimates what would remain after a full compaction. `is_replaced` says whether a memtable has changed a row.
     pub(super) fn sample(&self, is_replaced: impl Fn(&[u8]) -> bool) -> Result<Sample, EngineError> {
         sample::take(&self.runs, is_replaced)
+    }
+
+    /// Estimates the live bytes in `[start, end)`. `is_replaced` says whether a memtable has changed a key.
+    pub(super) fn sample_size(
+        &self,
+        range: (&[u8], &[u8]),
+        is_replaced: impl Fn(&[u8]) -> bool,
+    ) -> Result<SizeSample, EngineError> {
+        range_size::sample(&self.runs, range, is_replaced)
     }
 
     /// The files that are deleted when this version is dropped. `others` are all versions that remain.

@@ -7,12 +7,13 @@ use bytes::Bytes;
 
 use super::group::{GROUP_KEYS, Subset};
 use super::large_values::around_own;
-use super::memtable::{Hash, Memtable, NEWEST};
-use super::merge::ScanPlan;
+use super::memtable::{Hash, Memtable, MemtableCursor, NEWEST};
+use super::merge::{Cursor, Merge, ScanPlan};
 use super::scan::Scan;
 use super::tombstone_ranges::TombstoneRanges;
 use super::tree::{Disk, Tables};
-use crate::engine::{EngineError, Pairs, Seen, View};
+use crate::engine::size_sample::Histogram;
+use crate::engine::{EngineError, Pairs, Seen, SizeSample, View};
 
 /// An immutable list of the layers. Every flush and compaction replaces it.
 pub(super) struct Stack {
@@ -170,5 +171,26 @@ impl View for LsmSnapshot {
 
     fn try_scan_reverse(&self, start: &[u8], end: &[u8]) -> Pairs<'_> {
         self.clone().pairs(ScanPlan::down(start, end, Disk::Avoid))
+    }
+
+    /// The memtables are scanned: their size is bounded, and they have no index to sample from.
+    fn sample_size(&self, start: &[u8], end: &[u8]) -> Result<SizeSample, EngineError> {
+        let cursor = |(memtable, batch)| Cursor::Memtable(MemtableCursor::new(Arc::clone(memtable), batch));
+        let mut merge = Merge::new(self.memtables().map(cursor), ScanPlan::up(start, end, Disk::Wait));
+        let mut unflushed = Histogram::default();
+        while let Some((at, _)) = merge.next_change()? {
+            merge.cursor(at).with_row(|key, value| match value {
+                Some(value) => unflushed.add(key, value.len()),
+                None => unflushed.sample.rows_read += 1,
+            });
+        }
+        let mut sample = self.tables().sample_size((start, end), |key| {
+            let hash = Hash::of(key);
+            self.memtables()
+                .any(|(memtable, batch)| memtable.get(hash, key, batch).is_some())
+        })?;
+        sample.points.append(&mut unflushed.sample.points);
+        sample.rows_read += unflushed.sample.rows_read;
+        Ok(sample)
     }
 }

@@ -109,10 +109,19 @@ impl<T: Cached> Blocks<T> {
             return Err(EngineError::would_block());
         };
         self.cache.misses.fetch_add(1, Relaxed);
-        let after = at
-            .checked_sub(1)
-            .map_or(&*self.after, |before| self.last_keys.get(before));
-        Ok(T::decode(block, after, &self.cache))
+        Ok(T::decode(block, self.key_before(at), &self.cache))
+    }
+
+    /// The last key before a block.
+    fn key_before(&self, at: usize) -> &[u8] {
+        at.checked_sub(1)
+            .map_or(&*self.after, |before| self.last_keys.get(before))
+    }
+
+    /// A list of one of these blocks, by which it can be read later without keeping the others in memory.
+    pub(super) fn only(&self, at: usize) -> Arc<Self> {
+        let block = (self.last_keys.get(at), self.handle(at));
+        Self::new(&[block], self.key_before(at), &self.cache)
     }
 
     #[cold]

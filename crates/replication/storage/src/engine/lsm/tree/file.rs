@@ -1,6 +1,7 @@
 //! Reads blocks from a table's file, either blocking or from the page cache only.
 
 use std::fs::File;
+use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 
 use lsm_tree::coding::Decode as _;
@@ -48,15 +49,26 @@ impl TableFile {
         }
     }
 
+    fn opened(&self) -> Result<Arc<File>, EngineError> {
+        if let Some(file) = self.open.access_for_table(&self.id) {
+            return Ok(file);
+        }
+        let file = Arc::new(File::open(&*self.table.path).map_err(|error| self.failed(error))?);
+        self.open.insert_for_table(self.id, Arc::clone(&file));
+        Ok(file)
+    }
+
+    /// The size of a block's content. Reads only its header.
+    pub(super) fn uncompressed_bytes(&self, at: BlockHandle) -> Result<u64, EngineError> {
+        let mut bytes = [0; Header::serialized_len()];
+        let read = self.opened()?.read_exact_at(&mut bytes, *at.offset());
+        read.map_err(|error| self.failed(error))?;
+        let header = Header::decode_from(&mut &bytes[..]).map_err(|error| self.failed(error))?;
+        Ok(header.uncompressed_length.into())
+    }
+
     pub(super) fn read_waiting(&self, at: BlockHandle, of_type: BlockType) -> Result<Block, EngineError> {
-        let file = match self.open.access_for_table(&self.id) {
-            Some(file) => file,
-            None => {
-                let file = Arc::new(File::open(&*self.table.path).map_err(|error| self.failed(error))?);
-                self.open.insert_for_table(self.id, Arc::clone(&file));
-                file
-            }
-        };
+        let file = self.opened()?;
         let block =
             Block::from_file(&file, at, self.compression(of_type)).map_err(|error| self.failed(error))?;
         if block.header.block_type != of_type {

@@ -62,10 +62,8 @@ pub(super) fn take(runs: &[Arc<Run>], is_replaced: impl Fn(&[u8]) -> bool) -> Re
 fn ends_alive(part: &Part, at: usize, table: &Reader, newer: &[Arc<Run>]) -> Result<bool, EngineError> {
     let key = part.last_keys.get(at);
     let hash = hash(key);
-    for newer in newer.iter().filter_map(|run| run.table_of(key)) {
-        if newer.get(key, hash, Disk::Wait, |_| ())?.is_some() {
-            return Ok(false);
-        }
+    if is_shadowed(key, hash, newer)? {
+        return Ok(false);
     }
     if table.table().metadata.tombstone_count == 0 || part.handle(at).size() > DELETE_ENDS_MAX {
         return Ok(true);
@@ -75,4 +73,14 @@ fn ends_alive(part: &Part, at: usize, table: &Reader, newer: &[Arc<Run>]) -> Res
         .get(key, hash)
         .flatten()
         .is_some())
+}
+
+/// Whether one of these runs has a value or a tombstone for the key.
+pub(super) fn is_shadowed(key: &[u8], hash: u64, newer: &[Arc<Run>]) -> Result<bool, EngineError> {
+    for table in newer.iter().filter_map(|run| run.table_of(key)) {
+        if table.get(key, hash, Disk::Wait, |_| ())?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
