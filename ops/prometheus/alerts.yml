@@ -93,7 +93,7 @@ groups:
           summary: "In {{ $value }} shards of {{ $labels.job }} a follower does not keep up."
           description: >-
             If another replica fails, writes wait for it. Look for the node with slow log syncs or a busy CPU. If
-            it was down for long, it gets snapshots: wait, or raise snapshot_bytes_per_second.
+            it was down for long, it gets snapshots: wait, or set a high snapshot_bytes_per_second.
 
       - alert: QuorateWritesSlow
         expr: >-

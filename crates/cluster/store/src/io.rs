@@ -145,6 +145,8 @@ pub enum Input {
     DiskSpace {
         /// Bytes left.
         available_bytes: u64,
+        /// The size of the disk, if known.
+        capacity_bytes: Option<u64>,
     },
     /// The node is about to stop. The store hands its leaderships to other stores. It goes on taking and forwarding
     /// requests; the driver stops sending them once [`crate::Store::leads`] is false.
@@ -268,8 +270,8 @@ pub struct StoreOptions {
     /// Bytes that a shard's session table may take. If it takes more, the oldest sessions are forgotten (S3).
     pub session_bytes_max: u64,
     /// Bytes of snapshots that are sent in a second, to all followers together; 0 means no limit. The limit applies per
-    /// tick, and a chunk is never cut.
-    pub snapshot_bytes_per_second: u64,
+    /// tick, and a chunk is never cut. With `None` it adapts to what disks, links and clients bear.
+    pub snapshot_bytes_per_second: Option<u64>,
     /// A shard with more bytes of keys and values than this is split. 0 means that shards are only split by hand.
     pub split_bytes: u64,
     /// Milliseconds for which old versions of transactional keys stay readable. 0 leaves the safe point to clients.
@@ -312,7 +314,7 @@ impl Default for StoreOptions {
             session_ttl_ms: 24 * 3_600_000,
             sessions_max: 100_000,
             session_bytes_max: 64 << 20,
-            snapshot_bytes_per_second: 8 << 20,
+            snapshot_bytes_per_second: None,
             split_bytes: 4 << 30,
             txn_retention_ms: 3 * 3_600_000,
             requests_max: 200_000,

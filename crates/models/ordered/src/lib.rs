@@ -17,7 +17,6 @@ mod percolator;
 mod raw;
 mod rows;
 mod shard;
-mod survey;
 
 use quorate_model_common::Txn;
 use quorate_proto::ordered::{OrderedAnswer, OrderedRead, OrderedWrite};
@@ -28,9 +27,8 @@ use failure::{Failure, Outcome};
 pub use percolator::safe_point::{safe_point, split};
 use percolator::{collect, commit, get, locks, pessimistic, prewrite, resolve, rollback, status};
 pub use rows::key::{decode_key, encode_key};
-pub use rows::layout::{KIND, feature_of_pair, is_row_body, ranges};
+pub use rows::layout::{KIND, feature_of_pair, is_row_body, key_of_row, ranges};
 pub use shard::Shard;
-pub use survey::Survey;
 
 /// Applies a write. A refused write changes nothing.
 ///

@@ -1,6 +1,6 @@
 //! Tests of shards that share a key prefix with their neighbours, as they do after a split.
 
-use quorate_model_ordered::{Survey, is_row_body, ranges, safe_point};
+use quorate_model_ordered::{is_row_body, key_of_row, ranges, safe_point};
 
 use crate::harness::*;
 
@@ -22,15 +22,6 @@ fn scan_all(regions: &[&Region], mut scan: Scan) -> Vec<Bytes> {
             _ => return keys,
         }
     }
-}
-
-fn survey(region: &Region) -> Survey {
-    let mut survey = Survey::default();
-    region.work.set(0);
-    while !survey.step(region, region.shard(), 100).unwrap() {
-        assert!(region.work.take() < 110);
-    }
-    survey
 }
 
 #[test]
@@ -147,20 +138,16 @@ fn after_a_split_each_row_has_one_owner_who_needs_no_others() {
 }
 
 #[test]
-fn the_middle_halves_the_bytes_with_old_versions() {
-    let mut left = (2..12).fold(empty().put(&many(2000), 1, 2), |region, n| {
-        region.put(&many(400), 2 * n, 2 * n + 1)
-    });
-    let whole = survey(&left);
-    let stored: usize = left.rows.iter().map(|(key, value)| key.len() + value.len()).sum();
-    assert_eq!((whole.keys(), whole.bytes()), (2000, stored as u64));
-    left.split(str::from_utf8(&whole.middle().unwrap()).unwrap());
-    assert!((47..53).contains(&(100 * survey(&left).bytes() / whole.bytes())));
-}
-
-#[test]
-fn it_takes_two_keys_to_split() {
-    let one = empty().put("a=A", 1, 2).put("a=B", 3, 4);
-    assert_eq!([survey(&empty()).middle(), survey(&one).middle()], [None, None]);
-    assert_eq!(survey(&one.put("b=A", 1, 2)).middle(), Some(bytes("b")));
+fn every_row_names_its_key_so_that_old_versions_count_towards_a_border() {
+    let long = "v".repeat(300);
+    let region = empty()
+        .put(&format!("12345678={long} b=A"), 1, 2)
+        .put("12345678=B", 3, 4)
+        .roll("b=", 5)
+        .lock("b=C", 6);
+    let mut keys = Vec::from_iter(region.rows.keys().map(|row| key_of_row(row).unwrap()));
+    assert!(keys.len() >= 5, "heads, a version, a value and a lock");
+    keys.sort();
+    keys.dedup();
+    assert_eq!(keys, [&b"12345678"[..], b"b"]);
 }

@@ -501,3 +501,30 @@ fn an_event_with_fields_keeps_its_bytes() {
     assert!(out.ends_with(b"\x03\x01\x04hdel\x01k\x02\x01a\x02bc"));
     peer_round_trip(&message);
 }
+
+/// The golden files show that a heartbeat without usage is encoded as it always was.
+#[test]
+fn usage_in_heartbeats_comes_back_as_it_was() {
+    let mut g = Gen::new(1);
+    let mut beat = Heartbeat {
+        seq: 1,
+        store: g.store_heartbeat(),
+        shards: vec![g.shard_heartbeat(); 3],
+    };
+    beat.store.usage = Some(StoreUsage {
+        capacity_bytes: Some(1 << 40),
+        round_trips_us: [(StoreId(2), 350)].into(),
+        ..StoreUsage::default()
+    });
+    beat.shards[0].usage = Some(ShardUsage::default());
+    beat.shards[2].usage = Some(ShardUsage {
+        work: Some(ShardWork {
+            leader_us: 9_000,
+            databases_us: [(3, 4_000)].into(),
+            ..ShardWork::default()
+        }),
+        has_load_border: true,
+        ..ShardUsage::default()
+    });
+    peer_round_trip(&PeerMessage::Heartbeat(Box::new(beat)));
+}

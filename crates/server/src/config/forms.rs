@@ -11,7 +11,7 @@ use toml::Value;
 
 use super::security::{Nodes, Secret};
 use super::values::{
-    ByteSize, HostPort, HostPorts, LabelList, LogFormat, LogSync, Members, PipelineOrder, RedisMode,
+    ByteSize, HostPort, HostPorts, LabelList, LogFormat, LogSync, Members, PipelineOrder, Rate, RedisMode,
     RoleList, Switch,
 };
 
@@ -117,6 +117,18 @@ impl<'de> Deserialize<'de> for ByteSize {
     }
 }
 
+impl<'de> Deserialize<'de> for Rate {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        match Value::deserialize(deserializer)? {
+            Value::String(text) => text.parse().map_err(D::Error::custom),
+            Value::Integer(bytes) => bytes.to_string().parse().map_err(D::Error::custom),
+            _ => Err(D::Error::custom(
+                "it must be \"auto\", a number of bytes, or a text such as \"64MiB\"",
+            )),
+        }
+    }
+}
+
 /// Displays a value in flag syntax, without secrets.
 pub(super) trait Shown {
     fn shown(&self) -> String;
@@ -132,7 +144,7 @@ macro_rules! shown_as_displayed {
     )+};
 }
 
-shown_as_displayed!(u32, u64, f64, String, ByteSize, HostPort, Members, RoleList);
+shown_as_displayed!(u32, u64, f64, String, ByteSize, HostPort, Members, Rate, RoleList);
 shown_as_displayed!(LogFormat, LogSync, PipelineOrder, RedisMode, Switch);
 
 impl Shown for PathBuf {

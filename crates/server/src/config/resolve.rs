@@ -420,6 +420,10 @@ mod tests {
         for (text, why) in [
             ("shards = 0", "from 1 to 16384"),
             ("group = 0", "counted from 1"),
+            (
+                "snapshot_bytes_per_second = -1",
+                "auto, or a size from 0 to 1024GiB",
+            ),
             ("tick_ms = 1", "from 5 to 1000"),
             ("replace_after_s = 5", "from 30 to 2592000"),
             ("election_ticks = 5", "from 6 (three heartbeats"),

@@ -9,7 +9,8 @@ use quorate_store::WORKERS_MAX;
 use super::declare::settings;
 use super::security::{Nodes, Secret};
 use super::values::{
-    ByteSize, HostPort, LabelList, LogFormat, LogSync, Members, PipelineOrder, RedisMode, RoleList, Switch,
+    ByteSize, HostPort, LabelList, LogFormat, LogSync, Members, PipelineOrder, Rate, RedisMode, RoleList,
+    Switch,
 };
 use crate::memory;
 
@@ -322,12 +323,12 @@ settings! {
         /// This applies to the disks of the log and of the state engine. Data in memory, the log's next segment and the
         /// space for a compaction count as used. See [repair.md](repair.md#when-a-disk-fails).
         low_space_bytes: Size as u64 = ByteSize::mib(256), in ByteSize(0)..=ByteSize::gib(1 << 20);
-        /// Rate limit for sending snapshots, for all followers together. 0: no limit.
+        /// Rate limit for sending snapshots, for all followers together: `auto`, or a size up to 1024GiB. 0: no limit.
         ///
-        /// The limit leaves the disks and the network to clients. If each node has a fast disk of its own, a limit several
-        /// times as high does no harm. It does not apply while writes fill the log that a follower needs afterwards: see
+        /// With `auto` the rate begins at 8MiB, rises while disks, links and the latency of writes bear it, and falls back
+        /// when they do not. No limit applies while writes fill the log that a follower needs afterwards: see
         /// [disk-space.md](internals/disk-space.md#log-retention).
-        snapshot_bytes_per_second: Size as u64 = ByteSize::mib(8), in ByteSize(0)..=ByteSize::gib(1 << 10);
+        snapshot_bytes_per_second: Rate as Option<u64> = Rate::Auto;
         /// Size of keys and values above which a shard is [split in two](placement.md#splitting-a-shard). 0: only by hand.
         split_bytes: Size as u64 = ByteSize::gib(4), in ByteSize(0)..=ByteSize::gib(1 << 20);
         /// Which thread syncs the log.

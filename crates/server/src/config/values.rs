@@ -230,6 +230,46 @@ impl FromStr for ByteSize {
     }
 }
 
+/// Bytes per second, or `auto` for a rate that the node adapts by itself.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Rate {
+    Auto,
+    Fixed(ByteSize),
+}
+
+impl From<Rate> for Option<u64> {
+    fn from(rate: Rate) -> Self {
+        match rate {
+            Rate::Auto => None,
+            Rate::Fixed(size) => Some(size.0),
+        }
+    }
+}
+
+impl fmt::Display for Rate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Auto => f.write_str("auto"),
+            Self::Fixed(size) => size.fmt(f),
+        }
+    }
+}
+
+impl FromStr for Rate {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        const MAX: ByteSize = ByteSize::gib(1 << 10);
+        match text.parse() {
+            Ok(size) if size <= MAX => Ok(Self::Fixed(size)),
+            Err(_) if text.trim().eq_ignore_ascii_case("auto") => Ok(Self::Auto),
+            _ => Err(format!(
+                "`{text}` is not a rate: auto, or a size from 0 to {MAX}, such as 64MiB"
+            )),
+        }
+    }
+}
+
 /// An initial member of a cluster: the store's id and its peer address.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Member {

@@ -120,8 +120,14 @@ impl Disk {
         engine.reserve(config.log_segment_bytes);
         // The engine may have a disk of its own.
         let available_bytes = available_bytes.min(engine.available_bytes().unwrap_or(u64::MAX));
-        let before = store.health().is_full;
-        store.handle(times, Input::DiskSpace { available_bytes })?;
+        let (capacity_bytes, before) = (engine.capacity_bytes(), store.health().is_full);
+        store.handle(
+            times,
+            Input::DiskSpace {
+                available_bytes,
+                capacity_bytes,
+            },
+        )?;
         let is_full = store.health().is_full;
         let needed_bytes = store.engine().needed_bytes();
         let low_space_bytes = config.low_space_bytes;

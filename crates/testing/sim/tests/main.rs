@@ -13,6 +13,7 @@ mod queues;
 mod scenarios;
 mod script;
 mod seeds;
+mod sizes;
 mod snapshots;
 mod throughput;
 mod timing;

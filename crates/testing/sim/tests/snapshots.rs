@@ -48,7 +48,7 @@ fn story(lose: impl FnMut(&Passing<'_>) -> bool + 'static) -> Story {
 fn story_that_begins_with(first_bytes: usize, mut lose: impl FnMut(&Passing<'_>) -> bool + 'static) -> Story {
     let mut setup = Setup::new(3).log_bytes(4_000);
     setup.plan.store.snapshot_chunk_bytes = 1_000;
-    setup.plan.store.snapshot_bytes_per_second = RATE;
+    setup.plan.store.snapshot_bytes_per_second = Some(RATE);
     let mut world = setup.start();
     let leader = world.await_leader(1).unwrap();
     let away = (leader + 1) % 3;

@@ -14,10 +14,13 @@
 //! (docs/adr/0006). Nor does a store whose disk hangs send any, so that the controller replaces it like a dead one (H4
 //! in `docs/internals/rules.md`).
 
+use std::collections::BTreeMap;
+
 use quorate_proto::{
     Feature, HEARTBEAT_SHARDS_MAX, Heartbeat, HeartbeatAnswer, ORDERS_MAX, PeerMessage, SURVIVORS_MAX,
-    ShardHeartbeat, StoreHeartbeat, Survivor, UnsplittableSet,
+    ShardHeartbeat, StoreHeartbeat, StoreUsage, Survivor, UnsplittableSet,
 };
+use quorate_random::mix;
 use quorate_storage::StoreId;
 
 use super::sent::SentHeartbeat;
@@ -38,6 +41,7 @@ use crate::workers::notes::{Note, REPORT_TICKS_MAX, Report, ShardNews, ShardSumm
 /// Ticks after which a heartbeat without an answer counts as lost.
 const LOST_TICKS: u64 = 2 * HEARTBEAT_EVERY_TICKS;
 
+/// A shard's report, as every release can read it.
 pub(crate) fn heartbeat_of(replica: &Replica) -> ShardHeartbeat {
     let descriptor = replica.descriptor();
     ShardHeartbeat {
@@ -48,15 +52,19 @@ pub(crate) fn heartbeat_of(replica: &Replica) -> ShardHeartbeat {
         leader: descriptor.replica,
         members: members_of(replica),
         bytes: replica.size.bytes(),
-        load: replica.load.per_second(replica.raft.term()),
+        load: replica.load.per_second(replica.tenure()),
         usage: None,
     }
 }
 
 fn news_of(replica: &Replica) -> ShardNews {
-    let report = replica
-        .serves()
-        .then(|| (ShardSummary::of(replica), heartbeat_of(replica)));
+    let report = replica.serves().then(|| {
+        let report = ShardHeartbeat {
+            usage: Some(replica.usage()),
+            ..heartbeat_of(replica)
+        };
+        (ShardSummary::of(&report), report)
+    });
     (replica.descriptor().shard, report)
 }
 
@@ -80,8 +88,8 @@ impl Control {
             beats.beats += 1;
             let passed_us = HEARTBEAT_EVERY_TICKS * host.options.tick_us;
             for replica in shards.awake_mut().filter(|replica| replica.is_leader()) {
-                let term = replica.raft.term();
-                replica.load.beat(term, passed_us);
+                let seed = mix(mix(host.options.seed, replica.descriptor().shard.0), ticks);
+                replica.load.beat(replica.tenure(), passed_us, seed);
             }
         }
         if !host.worker().is_first() {
@@ -92,6 +100,7 @@ impl Control {
                 let report = Report {
                     shards: news,
                     survivors: survivors(host, shards, times),
+                    round_trips: host.round_trips.all().collect(),
                 };
                 host.team.tell(FIRST_WORKER, Note::Report(Box::new(report)));
             }
@@ -138,16 +147,23 @@ impl Control {
         self.heartbeats.routes_version = host.routes_version();
         self.heartbeats.has_report = false;
         self.led.update(shards.awake().map(news_of));
+        let knows_usage = host.knows(Feature::UsageReports);
+        if std::mem::replace(&mut self.heartbeats.has_sent_usage, knows_usage) != knows_usage {
+            self.led.report_all_again();
+        }
         // Changed shards that do not fit go into the next heartbeat. Refreshes that do not fit wait until they are due
         // again.
         let has_more = self.led.changed() > HEARTBEAT_SHARDS_MAX;
         let sent = self.led.to_send(is_due.then_some(self.heartbeats.beats));
-        let (summaries, reports): (Vec<_>, Vec<_>) = sent
+        let (summaries, mut reports): (Vec<_>, Vec<_>) = sent
             .take(HEARTBEAT_SHARDS_MAX)
             .map(|(summary, report)| ((report.shard, summary.clone()), report.clone()))
             .unzip();
         if reports.is_empty() && !is_due {
             return;
+        }
+        if !knows_usage {
+            reports.iter_mut().for_each(|report| report.usage = None);
         }
         self.heartbeats.seq += 1;
         let seq = self.heartbeats.seq;
@@ -165,7 +181,7 @@ impl Control {
                 is_full: health.is_full,
                 is_slow: health.is_slow,
                 tells_after_ms: reports_after_ms(host),
-                usage: None,
+                usage: knows_usage.then(|| self.usage(host)),
             },
             shards: reports,
         };
@@ -184,6 +200,24 @@ impl Control {
             }
         } else {
             host.send((to, PeerMessage::Heartbeat(Box::new(beat))));
+        }
+    }
+
+    /// The store's resources. Of the workers' round trips to a peer, the newest counts.
+    fn usage(&self, host: &Host) -> StoreUsage {
+        let others = self.reports.values().flat_map(|(_, report)| &report.round_trips);
+        let mut trips = Vec::from_iter(host.round_trips.all().chain(others.copied()));
+        // A store that leads nothing measures nothing, so its figures would never be corrected.
+        trips.retain(|trip| self.led.len() > 0 && host.peers.is_up(trip.to));
+        trips.sort_by_key(|trip| trip.measured_us);
+        let mut round_trips_us = BTreeMap::new();
+        round_trips_us.extend(trips.iter().map(|trip| (trip.to, trip.took_us)));
+        StoreUsage {
+            capacity_bytes: host.health.capacity_bytes,
+            reserved_bytes: (host.options.low_space_bytes).saturating_add(host.engine.needed_bytes()),
+            engine_bytes: host.engine.size_bytes(),
+            workers: host.worker().count as u32,
+            round_trips_us,
         }
     }
 

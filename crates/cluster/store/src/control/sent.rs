@@ -3,16 +3,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_proto::ShardHeartbeat;
+use quorate_proto::{ShardHeartbeat, ShardUsage, ShardWork};
 use quorate_raft::Term;
 use quorate_storage::{ShardId, StoreId};
 
-use crate::replica::Replica;
-use crate::replica::members::is_pending;
+use crate::model::rsm::CONTROLLER;
 use crate::workers::notes::{ShardNews, ShardSummary};
 
-/// Below so many operations per second a change of the load is not reported.
-const LOAD_MIN: u64 = 128;
+/// Below so many requests per second a change of the load is not reported. The controller's shard always has a few
+/// requests from the stores themselves.
+const LOAD_MIN: u64 = 2;
+const CONTROLLER_LOAD_MIN: u64 = 128;
+/// About what a request costs, to apply those limits to work.
+const REQUEST_US: u64 = 25;
 /// Heartbeats after which a shard is reported although it has not changed.
 const REFRESH_BEATS: u64 = 60;
 
@@ -23,6 +26,8 @@ pub(crate) struct Heartbeats {
     pub(super) beats: u64,
     /// Whether a heartbeat was sent since this store began to shut down.
     pub(super) has_announced_stop: bool,
+    /// Whether the last heartbeat had the fields of `Feature::UsageReports`.
+    pub(super) has_sent_usage: bool,
     /// `Host::routes_version` at the time of the last heartbeat.
     pub(super) routes_version: u64,
     /// Whether another worker has reported since the last heartbeat.
@@ -113,22 +118,31 @@ impl LedShards {
 }
 
 impl ShardSummary {
-    pub(super) fn of(replica: &Replica) -> Self {
-        let members = replica.descriptor().membership.members.iter();
-        let pending = members.map(|(id, _)| *id).filter(|id| is_pending(replica, *id));
-        let load = replica.load.per_second(replica.raft.term()).unwrap_or(0);
+    pub(super) fn of(report: &ShardHeartbeat) -> Self {
+        let pending = report.members.iter().filter(|member| member.is_pending);
+        let least = if report.shard == CONTROLLER {
+            CONTROLLER_LOAD_MIN
+        } else {
+            LOAD_MIN
+        };
+        let usage = report.usage.as_ref();
+        let work_us = usage
+            .and_then(|usage| usage.work.as_ref())
+            .map(ShardWork::total_us);
         Self {
-            epoch: replica.descriptor().epoch,
-            term: replica.raft.term(),
-            pending: pending.collect(),
-            size: replica.size.bytes().map(log_scale),
-            load: log_scale(load.max(LOAD_MIN)),
+            epoch: report.epoch,
+            term: report.term,
+            pending: pending.map(|member| member.replica).collect(),
+            size: report.bytes.map(|bytes| log_scale(bytes, 5)),
+            load: log_scale(report.load.unwrap_or(0).max(least), 3),
+            work: work_us.map(|work_us| log_scale(work_us.max(least * REQUEST_US), 3)),
+            borders: usage.map(|usage| ShardUsage { work: None, ..*usage }),
         }
     }
 }
 
-/// Maps a number to a logarithmic scale with eight steps per power of two.
-fn log_scale(number: u64) -> u64 {
-    let power = (number | 8).ilog2();
-    u64::from(power) << 3 | (number >> (power - 3)) & 7
+/// Rounds a number down to a logarithmic scale with `2^bits` steps per power of two.
+fn log_scale(number: u64, bits: u32) -> u64 {
+    let dropped = (number | 1).ilog2().saturating_sub(bits);
+    number >> dropped << dropped
 }

@@ -1,122 +1,105 @@
-//! Measures the sizes of the shards that this store leads, by scanning one shard at a time, one slice per tick. Between
-//! two counts, the size is estimated by adding the bytes written since. Sizes are used only for scheduling and
-//! monitoring.
+//! Measures the sizes of the shards that this worker leads, one at a time (M7). Sizes are used only for splits,
+//! placement and monitoring.
+//!
+//! A small shard is scanned on the reactor. A larger one is sampled in a background job, at a cost that does not depend
+//! on its size. All measurements of a worker share a budget of about half a percent of one processor. Shards that are
+//! being written use it only while none of it is borrowed, so that it is there when their writes stop.
+//!
+//! Codes such as M7 name rules in `docs/internals/rules.md`.
 
-use quorate_model_common::Space;
 use quorate_storage::ShardId;
-use quorate_storage::engine::View;
 
 use crate::error::StoreError;
 use crate::host::Host;
-use crate::model::data_ranges;
-use crate::pending::search::Search;
+use crate::io::HEARTBEAT_EVERY_TICKS;
+use crate::membership::split_checker::split_if_too_large;
+use crate::model::Measurement;
+use crate::pending::search::{Rows, Search};
 use crate::replica::Replica;
+use crate::replica::size::{Begun, Urgency};
 use crate::shards::Shards;
+use crate::time::Times;
 
-/// The most pairs and bytes that one tick counts, small enough not to delay requests.
-const SLICE_PAIRS: usize = 256;
-const SLICE_BYTES: u64 = 128 << 10;
-/// A shard is counted again once this many bytes were written to it, or half of its size if that is more.
-const WRITTEN_MIN: u64 = 1 << 20;
-/// Ticks between two searches for a shard to count.
-const SEARCH_TICKS: u64 = 4;
+/// The rows that measurements may read per tick in the long run.
+const ROWS_PER_TICK: u64 = 250;
+/// How far measurements that are wanted [soon](Urgency::Soon) may run ahead of that.
+const BORROWED_ROWS_MAX: u64 = 1_000_000;
 
-/// Identifies the data that a count refers to. A split or a flush changes it, which invalidates the count.
-fn data_version(replica: &Replica) -> (u64, Space) {
-    (replica.descriptor().epoch.version, replica.descriptor().space)
-}
-
-/// A count under way.
+/// A measurement under way.
 #[derive(Debug)]
-struct Count {
+struct Measuring {
     shard: ShardId,
-    of: (u64, Space),
-    /// The ranges of the engine that are left to count, the current one last.
-    parts: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The next slice begins after this engine key.
-    after: Option<Vec<u8>>,
-    bytes: u64,
-    /// The shard's counter of written bytes when the count began. The scan already includes those bytes.
-    written: u64,
-    /// The scan of one slice. Yields its size, and its last key unless it reached the end of the range.
-    search: Search<(u64, Option<Vec<u8>>)>,
+    begun: Begun,
+    search: Search<Measurement>,
 }
 
-/// The current count, if there is one.
+/// The measurements of one worker.
 #[derive(Debug, Default)]
-pub(crate) struct Survey(Option<Count>);
+pub(crate) struct Survey {
+    measuring: Option<Measuring>,
+    /// Rows that were read ahead of the budget.
+    borrowed_rows: u64,
+}
 
 impl Survey {
-    /// Counts the next slice.
-    pub(crate) fn tick(&mut self, host: &mut Host, shards: &mut Shards) -> Result<(), StoreError> {
-        let Some(mut count) = self.0.take() else {
-            if host.ticks().is_multiple_of(SEARCH_TICKS) {
-                self.0 = next_count(shards, host.ticks() / SEARCH_TICKS);
+    /// Begins or completes a measurement.
+    pub(crate) fn tick(
+        &mut self,
+        host: &mut Host,
+        shards: &mut Shards,
+        times: Times,
+    ) -> Result<(), StoreError> {
+        self.borrowed_rows = self.borrowed_rows.saturating_sub(ROWS_PER_TICK);
+        for replica in shards.awake_mut() {
+            replica.size.keep_only(replica.size_subject());
+            if host.ticks().is_multiple_of(HEARTBEAT_EVERY_TICKS) {
+                replica.size.beat();
             }
+        }
+        let Some(mut measuring) = self.measuring.take().or_else(|| self.next(host, shards)) else {
             return Ok(());
         };
-        let Some(at) = shards.find(count.shard) else {
+        let is_same =
+            |replica: &Replica| replica.serves() && replica.size_subject() == measuring.begun.subject;
+        let Some(at) = shards.find(measuring.shard).filter(|at| is_same(&shards[*at])) else {
             return Ok(());
         };
-        let replica = &shards[at];
-        if !replica.serves() || data_version(replica) != count.of {
-            return Ok(());
-        }
-        let Some(part) = count.parts.last() else {
+        let descriptor = shards[at].descriptor().clone();
+        let work = move |rows: &Rows<'_>| Measurement::take(rows, &descriptor);
+        let Some(found) = measuring.search.run(host, work)? else {
+            self.measuring = Some(measuring);
             return Ok(());
         };
-        let (mut start, end) = part.clone();
-        if let Some(after) = &count.after {
-            start.clone_from(after);
-            start.push(0); // the smallest key after it
+        let size = &mut shards[at].size;
+        // A first measurement is free: there is only one for each election, split or flush.
+        if size.bytes().is_some() {
+            self.borrowed_rows += found.rows_read;
         }
-        let slice = count.search.run(host, move |rows| {
-            let mut bytes = 0;
-            for (pairs, pair) in (1..).zip(rows.scan(&start, &end)) {
-                let (key, value) = pair?;
-                bytes += (key.len() + value.len()) as u64;
-                if pairs >= SLICE_PAIRS || bytes >= SLICE_BYTES {
-                    return Ok((bytes, Some(key.to_vec())));
-                }
-            }
-            Ok((bytes, None))
-        })?;
-        if let Some((bytes, after)) = slice {
-            count.parts.pop_if(|_| after.is_none());
-            (count.bytes, count.after) = (count.bytes + bytes, after);
-        }
-        if !count.parts.is_empty() {
-            self.0 = Some(count);
-            return Ok(());
-        }
-        shards[at].size.note_count(count.bytes, count.of, count.written);
-        shards.note_unreported(count.shard);
-        Ok(())
+        size.measured(measuring.begun, &found, host.options.split_bytes);
+        shards.note_unreported(measuring.shard);
+        split_if_too_large(host, shards, times, at)
     }
-}
 
-/// Starts a count of the most written shard among those whose size is unknown or outdated.
-fn next_count(shards: &Shards, step: u64) -> Option<Count> {
-    let outdated = |replica: &&Replica| match replica.size.counted() {
-        Some((bytes, of)) if of == data_version(replica) => {
-            replica.size.written() > WRITTEN_MIN.max(bytes / 2)
-        }
-        _ => true,
-    };
-    let led = shards
-        .awake()
-        .chain(shards.visit_hibernating(step))
-        .filter(|replica| replica.serves());
-    let replica = led
-        .filter(outdated)
-        .max_by_key(|replica| replica.size.written())?;
-    Some(Count {
-        shard: replica.descriptor().shard,
-        of: data_version(replica),
-        parts: data_ranges(replica.descriptor()),
-        after: None,
-        bytes: 0,
-        search: Search::default(),
-        written: replica.size.written(),
-    })
+    /// Chooses the shard with the oldest measurement among those that the budget allows.
+    fn next(&self, host: &Host, shards: &Shards) -> Option<Measuring> {
+        let tick = host.ticks();
+        let is_due = |replica: &&Replica| match replica.size.urgency(
+            tick,
+            replica.is_asleep(),
+            host.options.split_bytes,
+        ) {
+            None => false,
+            Some(Urgency::Routine) => self.borrowed_rows == 0,
+            Some(Urgency::Soon) => self.borrowed_rows < BORROWED_ROWS_MAX,
+            Some(Urgency::Now) => true,
+        };
+        let led = shards.awake().chain(shards.visit_hibernating(tick));
+        let due = led.filter(|replica| replica.serves()).filter(is_due);
+        let replica = due.min_by_key(|replica| replica.size.measured_tick())?;
+        Some(Measuring {
+            shard: replica.descriptor().shard,
+            begun: replica.size.begin(replica.size_subject(), tick),
+            search: Search::default(),
+        })
+    }
 }

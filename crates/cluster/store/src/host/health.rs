@@ -28,6 +28,7 @@ use super::sync_timer::SyncTimer;
 pub(crate) struct Health {
     pub(super) own: StoreHealth,
     pub(super) available_bytes: Option<u64>,
+    pub(crate) capacity_bytes: Option<u64>,
     /// Measures this worker's log.
     pub(crate) syncs: SyncTimer,
     pub(super) slow_disk: SlowDisk,

@@ -34,7 +34,8 @@ const IDLE_PROBE_US: u64 = 60_000_000;
 
 impl Host {
     /// Updates the "full" state from the free space that the driver (the server or the simulator) has measured.
-    pub(crate) fn disk_space(&mut self, available_bytes: u64) {
+    pub(crate) fn disk_space(&mut self, available_bytes: u64, capacity_bytes: Option<u64>) {
+        self.health.capacity_bytes = capacity_bytes;
         let mark = self.options.low_space_bytes;
         let enough = if self.health.own.is_full {
             mark.saturating_add(mark / MARGIN_PART)

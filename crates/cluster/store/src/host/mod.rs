@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `process` | the store's identity, and the time in ticks |
 //! | `peers` | the connections to other stores |
+//! | `round_trips` | how far those stores are |
 //! | `turn` | the replicas and log records that wait for the end of the turn |
 //! | `pending_actions` | work that one part leaves for another |
 //! | `jobs` | work for other threads |
@@ -25,6 +26,7 @@ mod panics;
 mod peers;
 pub(crate) mod pending_actions;
 pub(crate) mod process;
+mod round_trips;
 mod slow_disk;
 pub(crate) mod spaces;
 mod sync_timer;
@@ -44,6 +46,7 @@ use self::health::Health;
 use self::peers::PeerTable;
 use self::pending_actions::{PendingActions, RequestEvent};
 use self::process::Process;
+use self::round_trips::RoundTrips;
 use self::spaces::SpaceList;
 use self::turn::Turn;
 use crate::api::{ClientOutcome, RequestId};
@@ -76,6 +79,7 @@ pub(crate) struct Host {
     pub(crate) options: StoreOptions,
     pub(crate) engine: Box<dyn Engine>,
     pub(crate) peers: PeerTable,
+    pub(crate) round_trips: RoundTrips,
     pub(crate) health: Health,
     pub(crate) deadlines: Deadlines,
     pub(crate) version: ClusterVersion,
@@ -107,6 +111,7 @@ impl Host {
             engine,
             actions: PendingActions::default(),
             peers: PeerTable::default(),
+            round_trips: RoundTrips::default(),
             health: Health::default(),
             deadlines: Deadlines::default(),
             counters: Counters::default(),

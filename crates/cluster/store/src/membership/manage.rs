@@ -86,7 +86,10 @@ pub(crate) fn manage(
             return Ok(());
         }
         Manage::SplitAt(border) => return request_split(host, shards, times, at, Some(border), None, write),
-        Manage::SplitByLoad => Err(CommandError::NotReady),
+        Manage::SplitByLoad => match shards[at].load_border().cloned() {
+            Some(border) => return request_split(host, shards, times, at, Some(&border), None, write),
+            None => Err(CommandError::NotReady),
+        },
         Manage::Change { .. } | Manage::Abort if shards[at].is_splitting() => {
             Err(CommandError::SplitUnderWay)
         }

@@ -1,11 +1,10 @@
 //! Decides whether and where to split a shard, on its leader, and proposes the split.
 //!
-//! 1. When enough has been written since the last check, background jobs measure the shard, one slice per tick.
-//! 2. If the shard is too large, the border is chosen so that about half of the data is on either side.
-//! 3. The controller allocates ids for the new shard and its replicas.
-//! 4. The leader proposes the split, which `split` applies.
-//!
-//! A manual split takes the same path. It skips the size limit, and also the measurement if it names a border.
+//! 1. A border is chosen. For a shard that is too large, the last measurement has one (`replica/size.rs`), and for a
+//!    split by load the sample of requests (`replica/load_sample.rs`). Any other request names it, or else the shard is
+//!    measured now, so that about half of the data is on either side.
+//! 2. The controller allocates ids for the new shard and its replicas.
+//! 3. The leader proposes the split, which `split` applies.
 //!
 //! Codes such as C1 name rules in `docs/internals/rules.md`.
 
@@ -18,20 +17,18 @@ use super::split::check;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::pending_actions::{Purpose, RequestEvent};
-use crate::model::SplitSearch;
+use crate::io::HEARTBEAT_EVERY_TICKS;
+use crate::model::Measurement;
 use crate::model::unsplittables;
-use crate::pending::jobs::{JobKind, Wake};
-use crate::pending::search::Searcher;
+use crate::pending::search::{Rows, Search};
 use crate::pending::waiters::{NewWrite, Waiter};
+use crate::replica::Replica;
 use crate::replica::reconfiguration::{Plan, Stage};
 use crate::replica::steps::is_settled;
 use crate::shards::Shards;
 use crate::time::Times;
 
-/// A shard is measured once `split_bytes` divided by this has been written to it.
-const CHECK_DIVISOR: u64 = 4;
-/// Microseconds that an automatic split may take from the moment its border is known. After that it is abandoned, and
-/// the shard is measured again.
+/// Microseconds that an automatic split may take from the moment its border is known. After that it is abandoned.
 const OWN_TIMEOUT_US: u64 = 30_000_000;
 
 /// Takes a request to split a shard that this store leads.
@@ -124,7 +121,7 @@ fn split_at(
     Ok(split)
 }
 
-/// Continues a split that is being prepared, or begins to measure the shard.
+/// Continues a split that is being prepared, or begins one if the shard is too large.
 pub(crate) fn split_tick(
     host: &mut Host,
     shards: &mut Shards,
@@ -132,29 +129,44 @@ pub(crate) fn split_tick(
     at: usize,
 ) -> Result<(), StoreError> {
     let replica = &shards[at];
-    let descriptor = replica.descriptor();
-    let is_ready = replica.serves()
-        && replica.raft.transferring_to().is_none()
-        && !replica.is_splitting()
-        && is_settled(&descriptor.conf_state, &descriptor.membership);
     if let Some(plan) = replica.reconfiguration.plan() {
         let is_over = plan.write.deadline_us <= times.mono_us || plan.term != replica.raft.term();
-        if !is_ready || is_over {
+        if !is_ready(replica) || is_over {
             drop_split_plan(host, shards, at, Outcome::Busy);
             return Ok(());
         }
         return measure(host, shards, times, at);
     }
-    let bound = host.options.split_bytes;
-    if bound > 0
-        && is_ready
-        && descriptor.span.can_split()
-        && replica.reconfiguration.written() >= bound / CHECK_DIVISOR
-    {
-        // Without a deadline, because it takes minutes to measure a large shard.
-        plan_split(shards, at, None, NewWrite::own());
+    // Another attempt, in case the one after the measurement has failed.
+    if host.ticks().is_multiple_of(HEARTBEAT_EVERY_TICKS) {
+        split_if_too_large(host, shards, times, at)?;
     }
     Ok(())
+}
+
+/// Whether the replica leads, and nothing else is changing the shard.
+fn is_ready(replica: &Replica) -> bool {
+    let descriptor = replica.descriptor();
+    replica.serves()
+        && replica.raft.transferring_to().is_none()
+        && !replica.is_splitting()
+        && is_settled(&descriptor.conf_state, &descriptor.membership)
+}
+
+/// Begins a split if the last measurement has found the shard too large.
+pub(crate) fn split_if_too_large(
+    host: &mut Host,
+    shards: &mut Shards,
+    times: Times,
+    at: usize,
+) -> Result<(), StoreError> {
+    let replica = &shards[at];
+    match replica.size.border(replica.size_subject()).cloned() {
+        Some(border) if is_ready(replica) => {
+            request_split(host, shards, times, at, Some(&border), None, NewWrite::own())
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Begins to prepare a split, at `border` or halfway.
@@ -163,7 +175,7 @@ pub(crate) fn plan_split(shards: &mut Shards, at: usize, border: Option<&Address
     replica.reconfiguration.begin_plan(Plan {
         term: replica.raft.term(),
         stage: match border {
-            None => Stage::Measuring,
+            None => Stage::Measuring(Search::default()),
             Some(border) => Stage::AwaitingIds {
                 border: border.clone(),
             },
@@ -172,47 +184,18 @@ pub(crate) fn plan_split(shards: &mut Shards, at: usize, border: Option<&Address
     });
 }
 
-/// Starts a job that measures the next slice. After the last slice, chooses the border (split key) if the shard should
-/// be split.
+/// Continues a plan that has no border yet. Once the shard is measured, chooses the middle of its data.
 fn measure(host: &mut Host, shards: &mut Shards, times: Times, at: usize) -> Result<(), StoreError> {
     let replica = &mut shards[at];
-    let descriptor = replica.descriptor().clone();
-    let Some(Plan { stage, write, .. }) = replica.reconfiguration.plan_mut() else {
+    let (descriptor, middle) = (replica.descriptor().clone(), replica.descriptor().span.middle());
+    let Some(Stage::Measuring(search)) = replica.reconfiguration.plan_mut().map(|plan| &mut plan.stage)
+    else {
         return Ok(());
     };
-    let is_own = matches!(write.waiter, Waiter::None);
-    let sliced = match stage {
-        Stage::Measuring => Some((SplitSearch::new(descriptor.span.key_space()), false)),
-        Stage::Slicing(search) => search.take()?,
-        Stage::AwaitingIds { .. } => None,
-    };
-    let Some((mut sizes, has_ended)) = sliced else {
-        return Ok(());
-    };
-    if !has_ended {
-        *stage = Stage::Slicing(host.begin_search(JobKind::Background, Wake::Nobody, move |rows| {
-            loop {
-                // For a manual split somebody is waiting, so the whole shard is measured in one job.
-                let has_ended = sizes.slice(rows, &descriptor, !is_own)?;
-                if has_ended || is_own {
-                    return Ok((sizes, has_ended));
-                }
-            }
-        }));
-        return Ok(());
+    match search.run(host, move |rows: &Rows<'_>| Measurement::take(rows, &descriptor))? {
+        Some(found) => request_split_ids(host, shards, times, at, &found.middle().unwrap_or(middle)),
+        None => Ok(()),
     }
-    let border = sizes.halfway();
-    let border = if is_own {
-        border.filter(|_| sizes.total() > host.options.split_bytes)
-    } else {
-        // A manual split does not depend on the size.
-        Some(border.unwrap_or_else(|| descriptor.span.middle()))
-    };
-    let Some(border) = border else {
-        replica.reconfiguration.take_plan();
-        return Ok(());
-    };
-    request_split_ids(host, shards, times, at, &border)
 }
 
 /// Asks the controller for the ids of the new shard and its replicas, once the border is known.
@@ -264,8 +247,7 @@ pub(crate) fn ids_for_split(
         return Ok(());
     };
     let (Stage::AwaitingIds { border }, Answer::Int(first)) = (plan.stage, answer) else {
-        // The controller refused, or did not answer with an id. The shard will be measured again.
-        replica.reconfiguration.measure_again();
+        // The controller refused, or did not answer with an id.
         let refusal = match answer {
             Answer::Error(reason) => *reason,
             _ => CommandError::WrongIds,
@@ -285,10 +267,6 @@ pub(crate) fn ids_for_split(
 /// Gives up a split that is being prepared, and answers its request.
 pub(crate) fn drop_split_plan(host: &mut Host, shards: &mut Shards, at: usize, outcome: Outcome) {
     if let Some(plan) = shards[at].reconfiguration.take_plan() {
-        if matches!(plan.write.waiter, Waiter::None) {
-            // The shard may still be too large, so it is measured again.
-            shards[at].reconfiguration.measure_again();
-        }
         match plan.write.request {
             Some(request) => host.actions.tell_requests(RequestEvent::NotProposed(request)),
             None => host.answer(plan.write.waiter, outcome),

@@ -22,7 +22,8 @@
 //! | `ordered` | the model of the `raw` and `txn` key spaces |
 //! | `coordinator` | the coordinator of cross-shard transactions |
 //! | `rounds` | the work that the driver runs on script threads |
-//! | `split_search` | finding where to split a shard |
+//! | `measurement` | the size of a shard, and where its bytes lie |
+//! | `extent` | the part of a shard that a request uses |
 //! | `unsplittables` | moving a Redis database to a dedicated shard |
 
 mod archive;
@@ -31,8 +32,10 @@ mod context;
 mod controller;
 pub(crate) mod coordinator;
 mod dispatch;
+mod extent;
 mod following;
 pub(crate) mod garbage;
+mod measurement;
 mod notes;
 pub(crate) mod offline;
 pub(crate) mod one_shard;
@@ -44,14 +47,15 @@ mod rounds;
 mod rows;
 pub mod rsm;
 mod services;
-mod split_search;
 pub(crate) mod unsplittables;
 mod verdicts;
 mod worker_io;
 
 pub(crate) use context::{Applying, Context, ShardState, Tick};
 pub(crate) use dispatch::{Model, Written, bound_memory};
+pub(crate) use extent::Extent;
 pub(crate) use following::{reading_as_follower, serve_as_follower, suits_follower};
+pub(crate) use measurement::Measurement;
 pub(crate) use notes::{Lookups, Note};
 /// Redis's commands, for the crates above the store.
 pub use quorate_model_redis as kv;
@@ -73,9 +77,8 @@ pub(crate) use requests::{
 };
 pub use rounds::{Round, Rounded};
 pub(crate) use rounds::{RoundEnd, RoundOf};
-pub(crate) use rows::{data_ranges, export, import_key, split_off};
 pub use rows::{digest, feature_of_pair, value};
+pub(crate) use rows::{export, import_key, split_off};
 pub(crate) use services::Services;
-pub(crate) use split_search::SplitSearch;
 pub(crate) use verdicts::{Admission, Encoded, Released, Served};
 pub(crate) use worker_io::WorkerIo;

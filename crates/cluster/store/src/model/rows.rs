@@ -3,24 +3,42 @@
 
 use bytes::Bytes;
 use quorate_model_common::{Exported, Space, Spaces, Txn};
-use quorate_model_redis::{self as kv, Stored};
+use quorate_model_redis::{self as kv, Stored, database_ranges};
 use quorate_proto::{Feature, Unsplittable};
-use quorate_request::Span;
+use quorate_request::{Address, Span};
 use quorate_storage::engine::{EngineError, View};
 
-use super::redis::size_scan::Part;
 use super::{ordered, redis, unsplittables};
 use crate::records::descriptor::Descriptor;
 
 /// The ranges of the engine that count towards a shard's size.
-pub(crate) fn data_ranges(of: &Descriptor) -> Vec<(Vec<u8>, Vec<u8>)> {
+pub(super) fn data_ranges(of: &Descriptor) -> Vec<(Vec<u8>, Vec<u8>)> {
     if of.span.key_space().is_some() {
         ordered::ranges(of.space, &of.span)
     } else if of.span.as_unsplittable() == Some(Unsplittable::Coordinator) {
         Vec::new()
     } else {
-        Part::ALL.map(|part| part.range(&of.spaces())).into()
+        vec![
+            kv::own_keys(&of.spaces()),
+            kv::own_elements(&of.spaces()),
+            database_ranges::keys(of.sessions),
+            database_ranges::elements(of.sessions),
+        ]
     }
+}
+
+/// The address that decides on which side of a split a row of [`data_ranges`] ends up. The databases from 1 on stay
+/// with the shard's start.
+pub(super) fn address_of_row(of: &Descriptor, row: &[u8]) -> Address {
+    let is_in = |(start, end): (Vec<u8>, Vec<u8>)| (&start[..]..&end[..]).contains(&row);
+    let address = match of.span.key_space() {
+        Some(space) => quorate_model_ordered::key_of_row(row).map(|key| Address::from_key(space, &key)),
+        None if is_in(kv::data_range(of.space)) || is_in(kv::element_range(of.space)) => {
+            kv::slot_of_data_key(row).map(Address::from_slot)
+        }
+        None => None,
+    };
+    address.unwrap_or_else(|| of.span.start().clone())
 }
 
 /// Writes the rows that the new shard of a split needs besides the data, which stays where it is.

@@ -26,7 +26,7 @@ impl Replica {
         ActivityMark {
             position: self.position(),
             leader: self.raft.leader(),
-            served: self.load.served_in_term(),
+            served: self.load.served_in_tenure(),
         }
     }
 
@@ -100,7 +100,7 @@ impl Replica {
         );
         self.lease.give_up();
         self.free_buffers();
-        self.load.set_zero(self.raft.term());
+        self.load.set_zero(self.tenure());
         self.idle.mark = self.mark();
         self.lag.set_caught_up();
         self.idle.is_asleep = true;

@@ -30,7 +30,7 @@
 //! | `idle` | whether the replica may hibernate (rules Z) |
 //! | `reconfiguration` | the state of splits and membership changes in progress |
 //! | `consensus` | sets up the consensus core |
-//! | `size`, `load`, `members` | what is reported about the shard |
+//! | `size`, `load`, `load_sample`, `usage`, `members` | what is reported about the shard |
 //!
 //! Codes such as L1 name rules in `docs/internals/rules.md`.
 
@@ -47,6 +47,7 @@ mod idle;
 mod lag;
 pub(crate) mod lease;
 pub(crate) mod load;
+mod load_sample;
 pub(crate) mod members;
 mod new_entries;
 mod persist;
@@ -59,6 +60,7 @@ pub(crate) mod split;
 pub(crate) mod stage;
 pub(crate) mod steps;
 mod transitions;
+mod usage;
 mod writes;
 
 use std::collections::{BTreeMap, VecDeque};

@@ -35,8 +35,8 @@ impl Replica {
     pub(super) fn applied_bytes(&mut self, bytes: u64) {
         self.log.bytes_since_durable += bytes;
         self.log.idle_ticks = 0;
-        self.reconfiguration.grow(bytes);
         self.size.grow(bytes);
+        self.load.counts.written_bytes += bytes;
     }
 
     /// Counts idle ticks in which all members were reachable, after which the log is shortened. A sole member counts

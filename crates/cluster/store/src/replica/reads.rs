@@ -17,7 +17,7 @@ use quorate_raft::Index;
 
 use super::Replica;
 use crate::host::Host;
-use crate::model;
+use crate::model::{self, Extent};
 use crate::pending::waiters::PendingRead;
 use crate::time::Times;
 
@@ -106,16 +106,16 @@ impl Replica {
         }
         match policy {
             ReadPolicy::Local => {
-                self.count_leased_read(host);
+                self.count_leased_read(host, &read.query);
                 return Some(read);
             }
             ReadPolicy::LocalAfter(index) => {
-                self.count_leased_read(host);
+                self.count_leased_read(host, &read.query);
                 self.raft.reads_mut().wait_for(index, read);
             }
             ReadPolicy::ReadIndex(index) => {
                 host.counters.reads_by_round += 1;
-                self.load.serve(1);
+                self.count_read(&read.query);
                 self.raft.reads_mut().ask(read, index);
                 self.mark_dirty(host);
             }
@@ -185,9 +185,14 @@ impl Replica {
     }
 
     #[inline]
-    pub(crate) fn count_leased_read(&mut self, host: &mut Host) {
+    pub(crate) fn count_leased_read(&mut self, host: &mut Host, query: &Query) {
         host.counters.reads_by_lease += 1;
-        self.load.serve(1);
+        self.count_read(query);
+    }
+
+    #[inline(always)]
+    fn count_read(&mut self, query: &Query) {
+        self.load.read(|| Extent::of_query(&self.descriptor.span, query));
     }
 
     /// Answers a follower's request for a read index. The request has been confirmed like any read (R4).

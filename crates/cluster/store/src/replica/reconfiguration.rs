@@ -6,7 +6,7 @@
 use quorate_raft::{Index, Term};
 use quorate_request::Address;
 
-use crate::model::SplitSearch;
+use crate::model::Measurement;
 use crate::pending::search::Search;
 use crate::pending::waiters::{NewWrite, Waiter};
 
@@ -20,20 +20,17 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Whether a manual split may replace this plan: only an automatic one that is still measuring the shard, and so
-    /// may not lead to a split at all.
+    /// Whether a manual split may replace this plan: only one that the controller has ordered, while it is still
+    /// measuring the shard.
     pub(crate) fn can_be_replaced(&self) -> bool {
-        matches!(self.write.waiter, Waiter::None)
-            && matches!(self.stage, Stage::Measuring | Stage::Slicing(_))
+        matches!(self.write.waiter, Waiter::None) && matches!(self.stage, Stage::Measuring(_))
     }
 }
 
 #[derive(Debug)]
 pub(crate) enum Stage {
-    /// The shard must be scanned to find the split point.
-    Measuring,
-    /// A job is scanning the next part. It returns the search and whether that is complete.
-    Slicing(Search<(SplitSearch, bool)>),
+    /// The shard is being measured, to find its middle.
+    Measuring(Search<Measurement>),
     /// Waiting for ids from the controller.
     AwaitingIds { border: Address },
 }
@@ -45,8 +42,6 @@ pub(crate) struct Reconfiguration {
     proposed: Option<(Term, Index)>,
     /// The split that this leader is preparing.
     plan: Option<Plan>,
-    /// Bytes applied since a leader last measured the shard for a split.
-    written: u64,
     /// Remaining ticks in which the replica of a new shard keeps campaigning, because this store led the parent.
     campaign_ticks: u64,
     /// Ticks for which new voters could not be reached (M2).
@@ -56,26 +51,12 @@ pub(crate) struct Reconfiguration {
 }
 
 impl Reconfiguration {
-    /// Adds the bytes of an applied entry.
-    pub(crate) fn grow(&mut self, bytes: u64) {
-        self.written = self.written.saturating_add(bytes);
-    }
-
     pub(crate) fn proposed_split(&self) -> Option<(Term, Index)> {
         self.proposed
     }
 
     pub(crate) fn split_proposed(&mut self, at: (Term, Index)) {
         self.proposed = Some(at);
-    }
-
-    pub(crate) fn written(&self) -> u64 {
-        self.written
-    }
-
-    /// Forces another size check, because the shard may still be too large.
-    pub(crate) fn measure_again(&mut self) {
-        self.written = u64::MAX;
     }
 
     pub(crate) fn plan(&self) -> Option<&Plan> {
@@ -87,12 +68,6 @@ impl Reconfiguration {
     }
 
     pub(crate) fn begin_plan(&mut self, plan: Plan) {
-        if matches!(plan.write.waiter, Waiter::None) {
-            self.written = 0;
-        } else if self.plan.is_some() {
-            // The new plan replaces an automatic one.
-            self.measure_again();
-        }
         self.plan = Some(plan);
     }
 

@@ -20,7 +20,7 @@ use super::Replica;
 use crate::api::{ClientOutcome, Refusal};
 use crate::error::StoreError;
 use crate::host::Host;
-use crate::model::{self, Encoded};
+use crate::model::{self, Encoded, Extent};
 use crate::outage::Outage;
 use crate::pending::routed::{Routed, Ticket};
 use crate::pending::waiters::{NewWrite, PendingWrite, QueuedWrite, Waiter};
@@ -93,8 +93,12 @@ impl Replica {
         session: Option<SessionWrite>,
         write: NewWrite,
     ) {
+        let is_own = matches!(write.waiter, Waiter::None);
+        if !is_own {
+            (self.load).sample_write(|| Extent::of_op(&self.descriptor.span, &op));
+        }
         // The store's own writes are alone, so that it knows their indexes in advance.
-        let may_share = host.knows(Feature::SharedEntries) && !matches!(write.waiter, Waiter::None);
+        let may_share = host.knows(Feature::SharedEntries) && !is_own;
         let weight = model::weight_in_shared_entry(&op).filter(|_| may_share);
         let stamp_ms = self.next_stamp_ms(times);
         self.writes.stamp_ms = stamp_ms;
@@ -143,8 +147,9 @@ impl Replica {
         }
         if self.writes.new.add_set((slot, set), ticket, deadline_us) {
             // The batch counts as one write when it is proposed.
-            self.load.serve(1);
+            self.load.counts.writes += 1;
         }
+        self.load.sample_write(|| Some(Extent::of_slot(slot)));
         self.mark_dirty(host);
     }
 
@@ -161,6 +166,7 @@ impl Replica {
             return self.take_write(host, times, queued.op, queued.session, queued.write);
         }
         self.writes.stamp_ms = entry.stamp_ms;
+        (self.load).sample_write(|| Extent::of_op(&self.descriptor.span, &queued.op));
         let (model, shard) = self.lend();
         host.discard(model.propose(&shard, queued.op, times.wall_ms));
         self.writes.new.add_alone(entry.data, queued.write);
@@ -182,6 +188,11 @@ impl Replica {
     /// Whether a proposed write has no outcome yet.
     pub(crate) fn has_writes(&self) -> bool {
         !self.writes.pending.is_empty()
+    }
+
+    /// When the oldest write without an outcome was proposed.
+    pub(crate) fn oldest_write_us(&self) -> Option<u64> {
+        self.writes.pending.front().map(|write| write.since_us)
     }
 
     /// Releases the spare capacity of the replica's queues.
@@ -219,7 +230,7 @@ impl Replica {
             Ok((term, first)) => {
                 host.counters.proposals += self.writes.new.len() as u64;
                 let writes = self.writes.new.take_proposed();
-                self.load.serve(writes.len() as u64);
+                self.load.counts.writes += writes.len() as u64;
                 for (before, write) in writes {
                     let entry = (Index(first.0 + before as u64), term);
                     add_pending(&mut self.writes.pending, entry, write, times);

@@ -18,6 +18,7 @@
 //! | --- | --- |
 //! | `source` | chooses the sender: an up-to-date follower, or the leader itself |
 //! | `send`, `chunking` | sends the chunks, with flow control and retransmission |
+//! | `pace` | adapts the rate limit to what disks, links and clients bear (M9) |
 //! | `receive`, `excerpt` | stages the chunks, and installs the snapshot (P5) |
 //! | `log_hold` | retains the log entries that the receiver needs afterwards |
 //! | `archive_hold` | retains those that the cluster's archive lacks |
@@ -29,6 +30,7 @@ mod archive_hold;
 mod chunking;
 pub(crate) mod excerpt;
 mod log_hold;
+mod pace;
 mod receive;
 mod send;
 mod source;
@@ -37,6 +39,7 @@ mod state;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::shards::Shards;
+use crate::time::Times;
 
 pub(crate) use log_hold::log_bounds;
 pub use log_hold::log_held_max;
@@ -44,7 +47,13 @@ pub(crate) use state::Snapshots;
 
 impl Snapshots {
     /// Retransmits lost messages, and abandons snapshots that make no progress.
-    pub(crate) fn tick(&mut self, host: &mut Host, shards: &mut Shards) -> Result<(), StoreError> {
+    pub(crate) fn tick(
+        &mut self,
+        host: &mut Host,
+        shards: &mut Shards,
+        times: Times,
+    ) -> Result<(), StoreError> {
+        self.now_us = times.mono_us;
         self.sending_tick(host, shards)?;
         self.delegated_tick(host, shards)?;
         self.waiting_tick(host, shards)?;

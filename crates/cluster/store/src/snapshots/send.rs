@@ -13,6 +13,7 @@ use quorate_storage::engine::EngineError;
 use quorate_storage::{ShardId, StoreId};
 
 use super::chunking::{Chunk, read_chunks};
+use super::pace::Observation;
 use super::receive::STALL_TICKS;
 use super::source::{REPORT_TICKS, follows, report};
 use super::state::{Requester, Sending, Snapshots};
@@ -20,7 +21,9 @@ use crate::error::StoreError;
 use crate::host::Host;
 use crate::pending::jobs::{JobKind, Wake};
 use crate::pending::search::Search;
+use crate::replica::Replica;
 use crate::shards::Shards;
+use crate::time::Times;
 
 /// The most chunks that may be unacknowledged.
 const WINDOW: usize = 16;
@@ -115,6 +118,8 @@ impl Snapshots {
             reading: Search::default(),
             heard_at: host.ticks(),
             travel_ticks: 0,
+            timed: None,
+            shortest_trip_us: u64::MAX,
         };
         self.sending.insert((shard, peer), sending);
         self.pump(host, shard, peer)
@@ -156,9 +161,10 @@ impl Snapshots {
             let travel_ticks = chunk.pairs.len() as u64 / SLOW_LINK_BYTES_PER_TICK;
             sending.travel_ticks = sending.travel_ticks.max(travel_ticks);
             host.counters.snapshot_bytes_sent += chunk.pairs.len() as u64;
-            if host.options.snapshot_bytes_per_second > 0 && !self.ignores_rate {
+            if host.options.snapshot_bytes_per_second != Some(0) && !self.ignores_rate {
                 self.allowance -= chunk.pairs.len() as i64;
             }
+            sending.timed.get_or_insert((seq, self.now_us));
             sending.chunks.sent(more.map(Some), host.ticks());
             sending.heard_at = host.ticks();
             host.send((sending.to, PeerMessage::SnapshotChunk(chunk)));
@@ -170,9 +176,11 @@ impl Snapshots {
         &mut self,
         host: &mut Host,
         shards: &mut Shards,
+        times: Times,
         from: StoreId,
         ack: SnapshotAck,
     ) -> Result<(), StoreError> {
+        self.now_us = times.mono_us;
         let key = (ack.shard, ack.from);
         let Some(sending) = self
             .sending
@@ -184,6 +192,11 @@ impl Snapshots {
         match ack.next {
             Some(next) if !ack.done => {
                 sending.chunks.arrived_before(next, host.ticks());
+                if let Some((_, sent_us)) = sending.timed.take_if(|(seq, _)| *seq < next) {
+                    let took_us = self.now_us.saturating_sub(sent_us);
+                    sending.shortest_trip_us = sending.shortest_trip_us.min(took_us);
+                    self.pace.chunk_took(took_us, sending.shortest_trip_us);
+                }
                 if sending.requester.is_some() && sending.chunks.is_done() {
                     // The receiver reports the installation to the leader.
                     self.end_sending(host, shards, key, true);
@@ -235,6 +248,8 @@ impl Snapshots {
             let may_arrive = sending.chunks.in_flight() > 0 && host.peers.is_up(sending.to);
             if may_arrive && which(sending, host.ticks()) {
                 host.counters.snapshot_chunks_resent += sending.chunks.rewind() as u64;
+                sending.timed = None;
+                self.pace.note_congestion();
                 again.push(*key);
             }
         }
@@ -268,6 +283,26 @@ impl Snapshots {
         }
     }
 
+    /// Adapts the rate limit, and returns it in bytes per second.
+    fn adapt_rate(&mut self, host: &Host, shards: &Shards) -> u64 {
+        let is_receiver = |store| self.sending.values().any(|sending| sending.to == store);
+        let has_troubled_disk = host.engine.is_behind()
+            || host.health.disk().compares()
+            || (host.health.peer_disks()).any(|(store, report)| report.compares() && is_receiver(store));
+        if has_troubled_disk {
+            self.pace.note_congestion();
+        }
+        let led = shards.awake().filter(|replica| replica.serves());
+        let oldest_us = led.filter_map(Replica::oldest_write_us).min();
+        let waited_us = oldest_us.map_or(0, |since_us| self.now_us.saturating_sub(since_us));
+        self.pace.tick(Observation {
+            is_sending: self.is_sending(),
+            is_limited: self.allowance <= 0,
+            latency_us: waited_us.max(host.health.syncs.times().mean_us),
+        });
+        self.pace.bytes_per_second()
+    }
+
     /// Refills the rate limiter, ends snapshots that are complete or stalled, and retransmits lost chunks.
     pub(super) fn sending_tick(&mut self, host: &mut Host, shards: &mut Shards) -> Result<(), StoreError> {
         let senders = 1 + host
@@ -276,7 +311,8 @@ impl Snapshots {
             .iter()
             .filter(|other| other.sends_snapshots)
             .count() as u64;
-        let rate = host.options.snapshot_bytes_per_second / senders;
+        let fixed = host.options.snapshot_bytes_per_second;
+        let rate = fixed.unwrap_or_else(|| self.adapt_rate(host, shards)) / senders;
         let each_tick = (u128::from(rate) * u128::from(host.options.tick_us)).div_ceil(1_000_000);
         let each_tick = i64::try_from(each_tick).unwrap_or(i64::MAX).max(1);
         self.allowance = self.allowance.saturating_add(each_tick).min(each_tick);

@@ -12,6 +12,7 @@ use quorate_storage::{ShardId, StoreId};
 
 use super::chunking::Chunk;
 use super::excerpt::Excerpt;
+use super::pace::Pace;
 use crate::pending::search::Search;
 
 /// A shard, and the replica that is to get a snapshot of it.
@@ -28,6 +29,10 @@ pub(crate) struct Snapshots {
     pub(super) last_id: u64,
     /// The rate limiter's tokens: bytes that may be sent before the next tick. Negative after an oversized chunk.
     pub(super) allowance: i64,
+    /// The rate limit, unless a setting fixes it.
+    pub(super) pace: Pace,
+    /// The time of the last tick or acknowledgement. Nearly all chunks are sent at one of those.
+    pub(super) now_us: u64,
     /// Followers that have installed a snapshot and not caught up with the leader here.
     pub(super) catching_up: BTreeSet<Receiver>,
     /// Whether snapshots ignore the rate limit, because writes fill the log that is held for them.
@@ -46,6 +51,8 @@ impl Snapshots {
             waiting: BTreeMap::new(),
             last_id: first_id,
             allowance: 1,
+            pace: Pace::default(),
+            now_us: 0,
             catching_up: BTreeSet::new(),
             ignores_rate: false,
             long_logs: BTreeSet::new(),
@@ -99,6 +106,9 @@ pub(super) struct Sending {
     pub(super) heard_at: u64,
     /// Extra ticks allowed for the largest chunk in flight to arrive.
     pub(super) travel_ticks: u64,
+    /// The number and send time of the chunk whose round trip is being timed, and the shortest round trip so far.
+    pub(super) timed: Option<(u32, u64)>,
+    pub(super) shortest_trip_us: u64,
 }
 
 impl Sending {

@@ -52,6 +52,7 @@ impl Store {
                 {
                     let rows = self.apply_step(times, at, share, &mut batch)?;
                     self.to_apply.spend(rows);
+                    self.shards[at].load.counts.applied_rows += rows;
                     stepped.push(at);
                 }
             }

@@ -40,6 +40,7 @@ impl Store {
             .filter(|_| matches!(request.body, ForwardBody::Write(_)));
         let verdict = match request.body {
             ForwardBody::Write(Op::CrossShard(across)) | ForwardBody::Read(Query::CrossShard(across)) => {
+                self.shards[request.at].load.coordinate(1);
                 let time = (times.mono_us, request.deadline_us);
                 self.coordinator
                     .take(Member::new(*across, session, waiter, time, request.bytes_max));

@@ -133,7 +133,8 @@ impl Store {
             .services
             .read_commands(&view, &replica.lend().1, times, query);
         host.read_budget.spend(rows - view.left());
-        answer.inspect(|_| replica.count_leased_read(host))
+        replica.load.counts.read_rows += rows - view.left();
+        answer.inspect(|_| replica.count_leased_read(host, query))
     }
 }
 
@@ -151,7 +152,8 @@ impl FastPath for Store {
         let (host, replica) = (&mut self.host, &mut self.shards[at]);
         let view = Budgeted::new(&*host.engine, STRING_ROWS_MAX);
         let answer = self.services.read_key(&view, &replica.lend().1, times, query)?;
-        replica.count_leased_read(host);
+        replica.load.counts.read_rows += STRING_ROWS_MAX - view.left();
+        replica.count_leased_read(host, query);
         Some(answer)
     }
 

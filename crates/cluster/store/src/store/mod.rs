@@ -186,7 +186,10 @@ impl Store {
                 .pubsub
                 .set_key_events(&mut self.host, times, events)?,
             Input::WantKeySpace(space) => self.want_key_space(space),
-            Input::DiskSpace { available_bytes } => self.host.disk_space(available_bytes),
+            Input::DiskSpace {
+                available_bytes,
+                capacity_bytes,
+            } => self.host.disk_space(available_bytes, capacity_bytes),
             Input::Shutdown => self.host.process.begin_to_stop(),
         }
         self.run_queues(times)

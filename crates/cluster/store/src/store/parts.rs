@@ -65,6 +65,7 @@ impl Parts<'_> {
         let served = model.serve(&mut context, &view, read);
         let used = rows - view.left();
         self.host.read_budget.spend(used);
+        self.shards[at].load.counts.read_rows += used;
         match served {
             Ok(Served::Reading(reading)) => self.run_reading(times, at, read, reading),
             Err(error) => self.host.fail_read(error),
@@ -85,6 +86,7 @@ impl Parts<'_> {
         let view = Budgeted::new(reading.view(), rows);
         let found = reading.run(&view);
         self.host.read_budget.spend(rows - view.left());
+        self.shards[at].load.counts.read_rows += rows - view.left();
         let kind = JobKind::after(&view);
         match found {
             Err(error) if error.is_would_block() => Ok(Served::Job(reading, kind)),

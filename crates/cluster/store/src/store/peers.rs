@@ -195,7 +195,7 @@ impl Store {
                 _ => self.requests.take_response(host, from, response),
             },
             PeerMessage::SnapshotChunk(chunk) => self.snapshots.chunk(host, shards, times, from, chunk)?,
-            PeerMessage::SnapshotAck(ack) => self.snapshots.ack(host, shards, from, ack)?,
+            PeerMessage::SnapshotAck(ack) => self.snapshots.ack(host, shards, times, from, ack)?,
             PeerMessage::SnapshotRequest(request) => self.snapshots.request(host, shards, from, request)?,
             PeerMessage::SnapshotReport(report) => self.snapshots.report(host, shards, from, report)?,
             PeerMessage::TermQuery(query) => {
@@ -331,6 +331,12 @@ impl Store {
             message.body,
             MessageBody::AppendResponse { .. } | MessageBody::HeartbeatResponse { .. }
         );
+        if matches!(message.body, MessageBody::HeartbeatResponse { .. })
+            && (replica.is_leader() && replica.raft.term() == term)
+            && envelope.sent_at_us > 0
+        {
+            (self.host.round_trips).echoed(from, envelope.sent_at_us, times.mono_us);
+        }
         replica.note_index(newest_index(&message.body));
         replica.note_leaders_commit(term, &message.body);
         let shard = replica.descriptor().shard;

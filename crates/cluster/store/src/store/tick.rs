@@ -66,11 +66,11 @@ impl Store {
         self.control.key_spaces.tick(host, shards);
         self.requests.tick(host, shards, times);
         let asked_again = self.control.client.tick(host, self.requests.own_sessions());
-        self.survey.tick(host, shards)?;
+        self.survey.tick(host, shards, times)?;
         self.services.tick(host, times.mono_us);
         self.control.heartbeat_tick(host, shards, times);
         self.control.record_reports(host, shards, times);
-        self.snapshots.tick(host, shards)?;
+        self.snapshots.tick(host, shards, times)?;
         host.remove_garbage()?;
         host.process.count_stopping();
         leaders::tick(host, shards, times)?;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use quorate_proto::{
     Answer, DiskReport, Epoch, Order, Outcome, PeerMessage, Recovery, SessionTotals, ShardHeartbeat,
-    Survivor, Topic, UnsplittableSet, Users,
+    ShardUsage, Survivor, Topic, UnsplittableSet, Users,
 };
 use quorate_raft::{ReplicaId, Term};
 use quorate_storage::engine::BatchSeq;
@@ -130,6 +130,15 @@ pub(crate) struct Report {
     /// The worker's shards that may have changed since its last report.
     pub(crate) shards: Vec<ShardNews>,
     pub(crate) survivors: Vec<Survivor>,
+    pub(crate) round_trips: Vec<RoundTrip>,
+}
+
+/// The shortest recent round trip of a worker's Raft heartbeats to a peer, and when it was measured.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RoundTrip {
+    pub(crate) to: StoreId,
+    pub(crate) took_us: u64,
+    pub(crate) measured_us: u64,
 }
 
 /// A shard, with its report if it is led here.
@@ -141,11 +150,13 @@ pub(crate) struct ShardSummary {
     pub(crate) epoch: Epoch,
     pub(crate) term: Term,
     pub(crate) pending: Vec<ReplicaId>,
-    /// The size on a logarithmic scale with eight steps per power of two, so that only a change of about an eighth is
-    /// reported.
+    /// The size, rounded so that only a change of about 3 % is reported.
     pub(crate) size: Option<u64>,
-    /// The load on the same scale. Small loads count as equal.
+    /// The load in requests and as work, each rounded to about an eighth. Small loads count as equal.
     pub(crate) load: u64,
+    pub(crate) work: Option<u64>,
+    /// The report's usage without the work.
+    pub(crate) borders: Option<ShardUsage>,
 }
 
 /// A new replica whose initial state is in the engine, and that its worker has yet to start.

@@ -24,7 +24,10 @@ fn outcomes<const N: usize>(scene: &mut Scene, bodies: [ForwardBody; N]) -> Vec<
 
 fn a_full_disk_judges_scripts_by_their_commands(scene: &mut Scene) {
     for node in &mut scene.cluster.nodes {
-        let full = Input::DiskSpace { available_bytes: 0 };
+        let full = Input::DiskSpace {
+            available_bytes: 0,
+            capacity_bytes: None,
+        };
         node.store.handle(scene.cluster.times, full).unwrap();
     }
     scene.cluster.run();

@@ -64,7 +64,10 @@ fn a_write_that_is_sent_again_learns_that_the_disks_are_full() {
     let (mut cluster, leader) = cluster();
     let other = (leader + 1) % 3;
     for node in &mut cluster.nodes {
-        let full = Input::DiskSpace { available_bytes: 0 };
+        let full = Input::DiskSpace {
+            available_bytes: 0,
+            capacity_bytes: None,
+        };
         node.store.handle(cluster.times, full).unwrap();
     }
     cluster.ask(other, 1, put("k", "new"));

@@ -59,6 +59,13 @@ pub fn is_row_body(body: &[u8]) -> bool {
     }
 }
 
+/// The key to which an engine key of this model belongs. `None` if it is not well-formed.
+#[must_use]
+pub fn key_of_row(row: &[u8]) -> Option<Vec<u8>> {
+    let family = Family::ALL.get(usize::from(*row.get(HEADER_BYTES)?))?;
+    family.key_of(row).ok()
+}
+
 /// The feature that has introduced a row like this one, if it is newer than the ordered key spaces themselves.
 #[must_use]
 pub fn feature_of_pair(key: &[u8], value: &[u8]) -> Option<Feature> {

@@ -90,6 +90,8 @@ mod sentinel_election;
 #[path = "../../../../frontends/resp/tests/session_streams.rs"]
 #[allow(dead_code, reason = "its tests are not compiled here")]
 mod session_streams;
+#[path = "../../../sim/tests/sizes.rs"]
+mod sizes;
 #[path = "../../../../cluster/store/tests/store"]
 #[allow(dead_code, reason = "other tests use the rest")]
 mod store {
@@ -200,7 +202,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             _ => log_set::crash_at_each_step(),
         }),
         "bad-disks" | "batches" | "databases" | "key-spaces" | "locks" | "recovery" | "scenes"
-        | "schedulers" | "timing" | "zones" => {
+        | "schedulers" | "sizes" | "timing" | "zones" => {
             let mut result = Ok(());
             component(&mut || {
                 result = match seed % 4 {
@@ -210,6 +212,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
                     _ if suite == "batches" => batches::run(seed),
                     _ if suite == "scenes" => scenes::run(seed),
                     _ if suite == "schedulers" => schedulers::half_look_down(seed),
+                    _ if suite == "sizes" => sizes::SCENES[seed as usize % sizes::SCENES.len()](seed),
                     _ if suite == "timing" => timing::cut_off_a_patient_leader(seed),
                     _ if suite == "key-spaces" => key_spaces::run(seed),
                     _ if suite == "locks" => locks::run(seed),

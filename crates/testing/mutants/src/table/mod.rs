@@ -32,6 +32,7 @@ mod restores;
 mod scripts;
 mod sentinel;
 mod shards;
+mod sizes;
 mod sleep;
 mod strings;
 mod trees;
@@ -59,10 +60,11 @@ mod zones;
 /// - `schedulers`: most stores are down for long, `crates/testing/sim/tests/lab/schedulers.rs`
 /// - `sentinel`: the election of the Sentinels' master, `crates/frontends/resp/tests/sentinel_election.rs`
 /// - `sessions`: clients' sessions without sockets, `crates/frontends/resp/tests/session_streams.rs`, `cross_shard.rs`, `own_answers.rs` and `unblocking.rs`
+/// - `sizes`: sizes, loads and the pace of snapshots, `crates/testing/sim/tests/sizes.rs`
 /// - `timing`: a node with other timing than the rest, `crates/testing/sim/tests/timing.rs`
 /// - `workers`: a store's workers and their logs, `crates/testing/sim/tests/workers.rs` and `crates/replication/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/testing/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 20] = [
+pub const COMPONENT_SUITES: [&str; 21] = [
     "bad-disks",
     "archiver",
     "batches",
@@ -80,6 +82,7 @@ pub const COMPONENT_SUITES: [&str; 20] = [
     "schedulers",
     "sentinel",
     "sessions",
+    "sizes",
     "timing",
     "workers",
     "zones",
@@ -145,6 +148,7 @@ pub fn mutants() -> Vec<Mutant> {
         batches::MUTANTS,
         one_shard::MUTANTS,
         workers::MUTANTS,
+        sizes::MUTANTS,
         sleep::MUTANTS,
         zones::MUTANTS,
         links::MUTANTS,

@@ -454,7 +454,14 @@ impl Node {
                 sim.counts.seen_hung += u64::from(disk.hung_ms().is_some());
                 sim.counts.filled += u64::from(!is_full && available_bytes < sim.plan.store.low_space_bytes);
                 if available_bytes < u64::MAX || is_full {
-                    self.input(sim, Input::DiskSpace { available_bytes });
+                    let capacity_bytes = Some(sim.plan.bulk.disk_bytes).filter(|bytes| *bytes > 0);
+                    self.input(
+                        sim,
+                        Input::DiskSpace {
+                            available_bytes,
+                            capacity_bytes,
+                        },
+                    );
                 }
                 self.later(sim, MAINTAIN_US, Due::Maintain);
             }

@@ -14,6 +14,7 @@
 //! | no slot is locked, and no commit decision is kept | `batches` |
 //! | the controller's view matches the cluster | `shard_map` |
 //! | moved and deleted data is garbage collected | `leftovers` |
+//! | the controller knows the size of each shard | `sizes` |
 
 mod batches;
 mod convergence;
@@ -21,6 +22,7 @@ mod cut_link;
 mod leftovers;
 mod placement;
 mod shard_map;
+mod sizes;
 
 use quorate_controller::{END_US, REST_US};
 use quorate_proto::CLUSTER_VERSION_MAX;
@@ -45,6 +47,8 @@ const TRANSACTIONS_US: u64 = 60_000_000;
 /// Heartbeats within which the shard map must be correct. A lost heartbeat costs two, and a store starts over when it
 /// learns of a new leader.
 const MAP_HEARTBEATS: u64 = 10;
+/// Heartbeats within which all sizes must be right. A shard that is still written is measured after 30 at the latest.
+const SIZES_HEARTBEATS: u64 = 30 + MAP_HEARTBEATS;
 /// Ticks within which all nodes must learn of a new cluster version. Some poll for it with backoff.
 const SWITCH_TICKS: u64 = 600;
 /// Ticks within which garbage must be collected. Each tick deletes part of one replica's leftovers.
@@ -140,6 +144,7 @@ impl World {
         self.wait(property, self.now_us() + erased_us, 20_000, |world| {
             leftovers::unswept(&world.cluster)
         })?;
+        self.await_true_sizes(SIZES_HEARTBEATS * HEARTBEAT_EVERY_TICKS * tick_us)?;
         shard_map::check_configs(&mut self.cluster, &mut self.oracles)?;
         if !self.is_over() {
             self.cluster.sim.counts.groups = self.load.workload.end()?;
@@ -152,6 +157,20 @@ impl World {
             settled_us,
             convergence_us: self.now_us() - placed_us,
         })
+    }
+
+    /// Lets time pass until the controller knows the size of every shard within a fifth.
+    ///
+    /// # Errors
+    ///
+    /// The first property that does not hold, or if that takes longer than `within_us`.
+    pub fn await_true_sizes(&mut self, within_us: u64) -> Result<(), Violation> {
+        self.wait(
+            "reported sizes become true",
+            self.now_us() + within_us,
+            100_000,
+            |world| sizes::lacks(&world.cluster),
+        )
     }
 
     /// Polls `lacks` every `look_us` until it returns `None`. Fails with `property` if that takes beyond `until_us`.

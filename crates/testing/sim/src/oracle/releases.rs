@@ -152,6 +152,11 @@ fn version_of(message: &PeerMessage) -> u16 {
             _ => None,
         },
         PeerMessage::PubSub(message) => return version_of_pubsub(message),
+        PeerMessage::Heartbeat(beat)
+            if beat.store.usage.is_some() || beat.shards.iter().any(|shard| shard.usage.is_some()) =>
+        {
+            Some(Feature::UsageReports)
+        }
         PeerMessage::Users(_) => Some(Feature::Users),
         PeerMessage::LimitedRead { .. } => Some(Feature::LimitedReads),
         PeerMessage::Clients(_) => Some(Feature::ClientLists),

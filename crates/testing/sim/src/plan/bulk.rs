@@ -43,9 +43,9 @@ impl BulkPlan {
             plan.value_bytes = value_bytes;
             plan.bytes_per_ms = bytes_per_ms;
             // Snapshots must be at least as fast, because replicas have to converge within a few hundred ticks.
-            if store.snapshot_bytes_per_second > 0 {
-                let rate = value_bytes * 3_000_000 / store.election_timeout_us();
-                store.snapshot_bytes_per_second = store.snapshot_bytes_per_second.max(rate);
+            let least = value_bytes * 3_000_000 / store.election_timeout_us();
+            if let Some(rate @ 1..) = &mut store.snapshot_bytes_per_second {
+                *rate = least.max(*rate);
             }
         }
         if uses(Fault::SmallDisk) {

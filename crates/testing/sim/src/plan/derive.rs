@@ -276,9 +276,10 @@ fn store_options(seed: u64, profile: Profile, rng: &mut Rng) -> StoreOptions {
         sessions_max,
         session_bytes_max,
         snapshot_bytes_per_second: if rng.one_in(2) {
-            0
+            Some(0)
         } else {
-            rng.range_log(20_000, 10_000_000)
+            // The adaptive rate takes the place of the highest ones.
+            Some(rng.range_log(20_000, 10_000_000)).filter(|rate| *rate < 2_000_000)
         },
         split_bytes: if profile == Profile::Splits {
             split_bytes(seed)

@@ -3,7 +3,7 @@
 use quorate_controller::{Voters, Zones};
 use quorate_proto::{
     Answer, Config, ControlQuery, ForwardBody, KeySpace, Manage, Region, Service, Session, ShardRow,
-    decode_store_rows,
+    StoreRow, decode_store_rows,
 };
 use quorate_store::{ClientOutcome, RequestId, Target};
 
@@ -61,15 +61,21 @@ impl World {
         self.cluster.shard_map(self.cluster.controller_leader()?)
     }
 
+    /// What the controller's leader knows of the stores; empty while no node leads.
+    #[must_use]
+    pub fn store_rows(&self) -> Vec<StoreRow> {
+        let leader = self.cluster.controller_leader();
+        match leader.and_then(|leader| self.cluster.controller_answer(leader, &ControlQuery::Stores)) {
+            Some(Answer::Bulk(stores)) => decode_store_rows(&stores).unwrap_or_default(),
+            _ => Vec::new(),
+        }
+    }
+
     /// The zones whose loss would stop a shard, as reported to operators. `None` if the cluster has no zones, or while
     /// the controller's leader does not know all stores and shards.
     #[must_use]
     pub fn zones_at_risk(&self) -> Option<Vec<String>> {
-        let leader = self.cluster.controller_leader()?;
-        let Answer::Bulk(stores) = self.cluster.controller_answer(leader, &ControlQuery::Stores)? else {
-            return None;
-        };
-        let (stores, shards) = (decode_store_rows(&stores).ok()?, self.shard_map()?);
+        let (stores, shards) = (self.store_rows(), self.shard_map()?);
         if stores.len() < self.cluster.members().len() || shards.len() < self.shards().len() {
             return None;
         }

@@ -22,7 +22,6 @@
 //! | `participant` | slot locks and two-phase commit for cross-shard transactions (rules C) |
 //! | `idle` | how long the shard may hibernate (rules Z) |
 //! | `counting` | building the key statistics |
-//! | `size_scan` | finding the slot at which to split |
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 
@@ -50,7 +49,6 @@ pub(super) mod round;
 mod rounds;
 pub(super) mod script_reads;
 pub(super) mod sequencer;
-pub(super) mod size_scan;
 pub(super) mod summary;
 mod sweeps;
 mod waits;

@@ -260,7 +260,10 @@ fn a_flush_comes_before_the_rows(scene: &mut Scene) {
 
 fn a_full_disk_takes_finishes_and_deletes(scene: &mut Scene) {
     scene.prepare_a(1);
-    scene.input(Input::DiskSpace { available_bytes: 0 });
+    scene.input(Input::DiskSpace {
+        available_bytes: 0,
+        capacity_bytes: None,
+    });
     assert_eq!(scene.ask([commit(1)]), [OK]);
     let prepare = scene.hold_a(2);
     scene.send(preparing(prepare.clone()), None);

@@ -1,0 +1,79 @@
+//! Which part of a shard a request uses, for finding a border that divides the shard's load.
+
+use quorate_model_redis as kv;
+use quorate_proto::ordered::KeyRange;
+use quorate_proto::{Op, Query, Unsplittable};
+use quorate_request::{Address, Span};
+
+use super::unsplittables;
+
+/// Only so many keys of a request are looked at, because that happens on the reactor.
+const KEYS_MAX: usize = 64;
+
+/// The lowest and the highest address of a request. A border between them would make it cross shards.
+#[derive(Clone, Debug)]
+pub(crate) struct Extent {
+    pub(crate) first: Address,
+    pub(crate) last: Address,
+    /// The request's database, unless that is 0.
+    pub(crate) database: Option<u8>,
+}
+
+impl Extent {
+    /// `None` if the write names no keys.
+    pub(crate) fn of_op(span: &Span, op: &Op) -> Option<Self> {
+        match op {
+            Op::Ordered(write) => Self::of_keys(span, write.keys().map(|key| &key[..])),
+            op => Self::of_slots(kv::slots_of_op(op), unsplittables::of_op(op)),
+        }
+    }
+
+    /// `None` if the read names no keys.
+    pub(crate) fn of_query(span: &Span, query: &Query) -> Option<Self> {
+        let Query::Ordered(read) = query else {
+            return Self::of_slots(kv::slots_of_query(query), unsplittables::of_query(query));
+        };
+        // Clients cut an open range off at the shard's borders, which say nothing about where the scan ends.
+        let ends = read
+            .range()
+            .into_iter()
+            .flat_map(|KeyRange { start, end }| [start, end]);
+        let ends = ends.filter(|key| span.start_key() < &key[..] && span.contains_key(key));
+        Self::of_keys(span, read.keys().iter().chain(ends).map(|key| &key[..]))
+    }
+
+    pub(crate) fn of_slot(slot: u16) -> Self {
+        Self {
+            first: Address::from_slot(slot),
+            last: Address::from_slot(slot),
+            database: None,
+        }
+    }
+
+    fn of_slots(slots: impl Iterator<Item = u16>, space: Option<Unsplittable>) -> Option<Self> {
+        let (first, last) = bounds(slots)?;
+        Some(Self {
+            first: Address::from_slot(first),
+            last: Address::from_slot(last),
+            database: match space {
+                Some(Unsplittable::Database(database)) => Some(database),
+                _ => None,
+            },
+        })
+    }
+
+    fn of_keys<'a>(span: &Span, keys: impl Iterator<Item = &'a [u8]>) -> Option<Self> {
+        let (space, (first, last)) = (span.key_space()?, bounds(keys)?);
+        Some(Self {
+            first: Address::from_key(space, first),
+            last: Address::from_key(space, last),
+            database: None,
+        })
+    }
+}
+
+/// The least and the greatest item.
+fn bounds<T: Ord + Copy>(items: impl Iterator<Item = T>) -> Option<(T, T)> {
+    let pairs = items.take(KEYS_MAX).map(|item| (item, item));
+    pairs.reduce(|(least, greatest), (item, _)| (least.min(item), greatest.max(item)))
+}

@@ -1,0 +1,36 @@
+//! What a leader reports about its shard's size, load and borders.
+//!
+//! Codes such as M8 name rules in `docs/internals/rules.md`.
+
+use quorate_proto::ShardUsage;
+use quorate_request::{Address, DATABASES_SLOT};
+
+use super::Replica;
+use super::load::Tenure;
+use super::size::Subject;
+
+impl Replica {
+    pub(crate) fn tenure(&self) -> Tenure {
+        (self.raft.term(), self.descriptor.epoch.version)
+    }
+
+    pub(crate) fn size_subject(&self) -> Subject {
+        (self.tenure(), self.descriptor.space)
+    }
+
+    /// Where to split the shard so that its load is divided, if there is such a border (M8).
+    pub(crate) fn load_border(&self) -> Option<&Address> {
+        let border = self.load.border(self.tenure());
+        border.filter(|border| self.descriptor.span.split_at(border).is_some())
+    }
+
+    pub(crate) fn usage(&self) -> ShardUsage {
+        let has_databases = self.descriptor.span.slots().contains(&DATABASES_SLOT);
+        ShardUsage {
+            work: self.load.work(self.tenure(), has_databases),
+            has_load_border: self.load_border().is_some(),
+            is_start_automatic: false,
+            is_merging: false,
+        }
+    }
+}
