@@ -138,6 +138,7 @@ impl World {
 
     fn propose_split(&mut self, parent: u64, child: u64, border: Address) {
         let split = Split {
+            is_automatic: false,
             border,
             child: ShardId(child),
             replicas: Vec::new(),
@@ -220,6 +221,7 @@ fn describe(record: &Bytes) -> Option<String> {
         }
         ArchiveRecord::Break { shard } => format!("break {shard}"),
         ArchiveRecord::Complete { .. } => "complete".to_owned(),
+        ArchiveRecord::Merge { merged, .. } => format!("merge {merged}"),
         ArchiveRecord::Rows { .. } | ArchiveRecord::Users { .. } => return None,
     })
 }

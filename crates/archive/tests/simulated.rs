@@ -7,10 +7,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_archive::follow::Progress;
+use quorate_archive::follow::{Progress, Round};
 use quorate_proto::{
     Answer, ArchiveAnswer, ArchiveQuery, ArchiveRecord, BackupStep, Commands, ControlCommand, ControlQuery,
-    CopyReport, Feature, ForwardBody, Manage, Op, Query, decode_archive_answer, decode_archive_record,
+    CopyReport, Feature, FirstRegion, ForwardBody, Manage, Op, Query, decode_archive_answer,
+    decode_archive_record,
 };
 use quorate_raft::Payload;
 use quorate_random::Rng;
@@ -27,6 +28,7 @@ struct Archiver {
     /// The keys that the archived entries write.
     keys: BTreeSet<Bytes>,
     breaks: Vec<ShardId>,
+    merges: usize,
 }
 
 impl Archiver {
@@ -39,6 +41,7 @@ impl Archiver {
             progress: Progress::resume(None, 1),
             keys: BTreeSet::new(),
             breaks: Vec::new(),
+            merges: 0,
         };
         archiver.catch_up(world);
         archiver
@@ -61,7 +64,13 @@ impl Archiver {
             Some(Some(ArchiveAnswer::Controller { key_spaces, .. })) => Some(key_spaces),
             _ => None,
         };
-        let mut waiting = progress.next_shards(&mut round, &listed, key_spaces.as_deref());
+        let mut waiting = next_shards(
+            progress,
+            &mut round,
+            (world, node),
+            &listed,
+            key_spaces.as_deref(),
+        );
         while let Some(shard) = waiting.pop() {
             let (index, term) = progress.position(shard);
             if let Some(answer) = read(
@@ -82,7 +91,13 @@ impl Archiver {
                 );
             }
             if waiting.is_empty() {
-                waiting = progress.next_shards(&mut round, &listed, key_spaces.as_deref());
+                waiting = next_shards(
+                    progress,
+                    &mut round,
+                    (world, node),
+                    &listed,
+                    key_spaces.as_deref(),
+                );
             }
         }
         if let Some(key_spaces) = key_spaces {
@@ -126,9 +141,47 @@ impl Archiver {
             }
             ArchiveRecord::Break { shard } => self.breaks.push(shard),
             ArchiveRecord::Complete { .. } => return true,
+            ArchiveRecord::Merge { .. } => self.merges += 1,
             ArchiveRecord::Base(_) | ArchiveRecord::Rows { .. } | ArchiveRecord::Users { .. } => {}
         }
         false
+    }
+}
+
+/// The shards to read next, after the last entries of those that were merged.
+fn next_shards(
+    progress: &mut Progress,
+    round: &mut Round,
+    (world, node): (&mut World, usize),
+    listed: &[ShardId],
+    key_spaces: Option<&[FirstRegion]>,
+) -> Vec<ShardId> {
+    loop {
+        let shards = progress.next_shards(round, listed, key_spaces);
+        let Some(shard) = shards
+            .is_empty()
+            .then(|| progress.next_ended(round, listed))
+            .flatten()
+        else {
+            return shards;
+        };
+        for other in 0..NODES {
+            let Some(carrier) = world.status(other).iter().map(|replica| replica.shard).max() else {
+                continue;
+            };
+            let (store, (index, term)) = (store_of(other), progress.position(shard));
+            let query = Query::Archive(ArchiveQuery::EndedLog {
+                store,
+                shard,
+                index,
+                term,
+            });
+            if let Some(Some(ArchiveAnswer::EndedLog { page, merge })) = read(world, node, carrier, query)
+                && !progress.take_ended(round, shard, *page, &merge).unwrap()
+            {
+                break;
+            }
+        }
     }
 }
 
@@ -217,6 +270,50 @@ fn a_complete_round_has_every_write_that_was_acknowledged_before_it() {
         assert!(archiver.keys.is_superset(&acknowledged), "seed {seed}");
         assert_eq!(archiver.breaks, [], "seed {seed}");
     }
+}
+
+/// F6. Between two rounds, shards are split and merged again that the archiver has never seen listed.
+#[test]
+fn the_archive_has_no_gap_at_a_merge() {
+    let mut world = Setup::new(NODES as u64).replicas(5).shards(2).seed(1).start();
+    let (mut archiver, client) = (Archiver::begin(&mut world), world.client("writer"));
+    archiver.catch_up(&mut world);
+    world.run_for(3 * SECOND).unwrap();
+    let mut acknowledged = BTreeSet::new();
+    // Without a slot it merges the first two shards.
+    for (step, slot) in [None, Some(8_000), Some(3_000), None, None]
+        .into_iter()
+        .enumerate()
+    {
+        for nth in 0..6 {
+            let key = Bytes::from(format!("{step}-{nth}"));
+            assert!(
+                world
+                    .ask(client, Call::put(&key, "v").within_ms(9_000))
+                    .unwrap()
+                    .is_done()
+            );
+            acknowledged.insert(key);
+        }
+        let mut shards = world.shards()[1..].to_vec();
+        shards.sort_by_key(|shard| world.slots_of(*shard));
+        let wish = match slot {
+            Some(_) => Manage::Split { slot, ids: None },
+            None => Manage::Merge {
+                right: ShardId(shards[1]),
+                is_automatic: false,
+            },
+        };
+        let has_changed = (0..20).any(|_| {
+            world.wish(0, shards[0], wish.clone());
+            world.run_for(SECOND).unwrap();
+            world.shards().len() != shards.len() + 1
+        });
+        assert!(has_changed, "{wish:?}");
+    }
+    archiver.catch_up(&mut world);
+    assert!(archiver.keys.is_superset(&acknowledged));
+    assert_eq!((archiver.merges, archiver.breaks), (3, Vec::new()));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorate_client::resp::Reply;
 use quorate_client::{Client, Command, Error as ClientError, Reason};
-use quorate_proto::{ArchiveAnswer, Base, FirstRegion, LogPage, decode_archive_answer};
+use quorate_proto::{ArchiveAnswer, Base, FirstRegion, LogPage, Merge, decode_archive_answer};
 use quorate_raft::{Index, Term};
 use quorate_storage::{ClusterId, ShardId};
 
@@ -97,6 +97,31 @@ impl Cluster {
                     Ok(ArchiveAnswer::Log(page)) if !page.entries.is_empty() => return Some(*page),
                     _ => {}
                 },
+            }
+        }
+        None
+    }
+
+    /// Some entries after this one of a shard that a merge has ended, from any store that has kept them.
+    pub(super) async fn ended_log(
+        &self,
+        shard: ShardId,
+        (index, term): (Index, Term),
+    ) -> Option<(LogPage, Merge)> {
+        for nth in 0.. {
+            match self
+                .ask_for_data(step("ENDED", &[shard.0, index.0, term.0, nth]))
+                .await
+            {
+                Ok(Reply::Nil) => {}
+                // One store that is slow to answer must not hide the others.
+                Err(Error::Unavailable(_)) if nth < REPLICAS_MAX => {}
+                reply => {
+                    return match reply.and_then(decode) {
+                        Ok(ArchiveAnswer::EndedLog { page, merge }) => Some((*page, *merge)),
+                        _ => None,
+                    };
+                }
             }
         }
         None

@@ -193,10 +193,13 @@ impl Archiver<'_> {
         let key_spaces = controller.as_ref().map(|(key_spaces, _)| &key_spaces[..]);
         loop {
             let shards = self.progress.next_shards(&mut round, &listed, key_spaces);
-            if shards.is_empty() {
+            if !shards.is_empty() {
+                self.read_logs(&mut round, shards.into()).await?;
+            } else if let Some(shard) = self.progress.next_ended(&mut round, &listed) {
+                self.read_ended(&mut round, shard).await?;
+            } else {
                 break;
             }
-            self.read_logs(&mut round, shards.into()).await?;
         }
         if let Some((key_spaces, users)) = &controller {
             if self.options.users {
@@ -238,6 +241,19 @@ impl Archiver<'_> {
         }
     }
 
+    /// Reads the last entries of a shard that a merge has ended, if any node has them.
+    async fn read_ended(&mut self, round: &mut Round, shard: ShardId) -> Result<(), Error> {
+        while let Some((page, merge)) = self.cluster.ended_log(shard, self.progress.position(shard)).await {
+            self.quiet_rounds = 0;
+            let has_more = self.progress.take_ended(round, shard, page, &merge)?;
+            self.append_if_due().await?;
+            if !has_more {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     async fn read_users(&mut self, change: u64) -> Result<(), Error> {
         let is_changed = self.users.change != Some(change);
         if !is_changed && self.users.again.is_none_or(|again| Instant::now() < again) {
@@ -258,7 +274,7 @@ impl Archiver<'_> {
     /// Reads the missing bases for as long as a round takes at least, however late the next one is.
     async fn read_bases(&mut self, listed: &[ShardId]) -> Result<(), Error> {
         let begun = Instant::now();
-        // A break has made the rows useless.
+        // A break or a merge has made the rows useless.
         if let Some(base) = self
             .base
             .take_if(|base| !self.progress.is_reading_base(base.shard))

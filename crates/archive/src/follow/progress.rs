@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use quorate_proto::{
     ArchiveCursor, ArchiveRecord, ArchiveState, Base, Command, Epoch, FirstRegion, LogPage, Membership,
-    NextCheckpoint, Op, RECOVERY_STRIDE, Unsplittable, UnsplittableSet, decode_archive_state,
+    Merge, NextCheckpoint, Op, RECOVERY_STRIDE, Unsplittable, UnsplittableSet, decode_archive_state,
     encode_archive_record, encode_archive_state, is_split,
 };
 use quorate_raft::{ConfState, Entry, Index, Payload, SnapshotMeta, Term};
@@ -20,6 +20,9 @@ use quorate_storage::ShardId;
 use quorate_store::FIRST;
 
 use super::Error;
+
+/// How long the last entries of a merged shard are looked for before they count as lost.
+const ENDED_WAIT_MS: u64 = 30_000;
 
 /// An archiver's state, and the records that wait for its next piece.
 pub struct Progress {
@@ -31,6 +34,8 @@ pub struct Progress {
     time_ms: u64,
     /// The shard whose base is being read.
     reading: Option<ShardId>,
+    /// Since when the rounds have lacked only the last entries of shards that no longer exist.
+    stuck_since_ms: Option<u64>,
 }
 
 /// What one round has read so far.
@@ -41,6 +46,9 @@ pub struct Round {
     answers: BTreeMap<ShardId, Answered>,
     /// The children that earlier rounds have heard of.
     older_children: Vec<ShardId>,
+    /// The unlisted shards whose last entries were asked for, and those of them that are read to their ends.
+    asked_ended: BTreeSet<ShardId>,
+    ended: BTreeSet<ShardId>,
 }
 
 struct Answered {
@@ -52,7 +60,7 @@ struct Answered {
 
 impl Round {
     fn has_read(&self, shard: ShardId) -> bool {
-        self.answers.get(&shard).is_some_and(|answered| answered.is_read)
+        self.ended.contains(&shard) || self.answers.get(&shard).is_some_and(|answered| answered.is_read)
     }
 
     /// Whether the shards that were read had all slots, dedicated databases and key spaces. A shard that is split after
@@ -83,6 +91,7 @@ impl Progress {
             bytes: 0,
             time_ms: 0,
             reading: None,
+            stuck_since_ms: None,
         };
         if progress.needs_checkpoint() {
             progress.begin_checkpoint(next_piece);
@@ -134,6 +143,8 @@ impl Progress {
             begun_ms: now_ms.max(self.state.ended_ms),
             asked: BTreeSet::new(),
             answers: BTreeMap::new(),
+            asked_ended: BTreeSet::new(),
+            ended: BTreeSet::new(),
             older_children: self.state.children.keys().copied().collect(),
         }
     }
@@ -183,10 +194,12 @@ impl Progress {
             .collect()
     }
 
-    /// The last archived entry of a shard that is followed.
+    /// The last archived entry of a shard, or the position at which a new one begins.
     pub fn position(&self, shard: ShardId) -> (Index, Term) {
-        let cursor = &self.state.cursors[&shard];
-        (cursor.index, cursor.term)
+        self.state
+            .cursors
+            .get(&shard)
+            .map_or(FIRST, |cursor| (cursor.index, cursor.term))
     }
 
     /// Takes the entries after a shard's position, or `None` if its log lacks that. Returns whether the round needs more.
@@ -243,19 +256,27 @@ impl Progress {
 
     /// Records the round if it is complete. `key_spaces` must have been read after it began.
     pub fn end_round(&mut self, round: Round, listed: &[ShardId], key_spaces: &[FirstRegion], now_ms: u64) {
-        let unread = Vec::from_iter(
-            self.state
-                .cursors
-                .keys()
-                .copied()
-                .filter(|shard| !round.has_read(*shard)),
-        );
+        let is_read = |shard: &ShardId| round.has_read(*shard) && !round.ended.contains(shard);
+        let unread = Vec::from_iter(self.state.cursors.keys().copied().filter(|shard| !is_read(shard)));
+        let stuck_since_ms = self.stuck_since_ms.take().unwrap_or(now_ms);
         if !round.covers(key_spaces) {
             let unknown = listed
                 .iter()
                 .find(|shard| !self.state.cursors.contains_key(shard));
             if let Some(&shard) = unknown.filter(|_| unread.is_empty() && self.state.since_ms.is_some()) {
-                self.break_off(shard, "no archived split has made it");
+                self.break_off(shard, "no archived split or merge has made it");
+            } else if unknown.is_some()
+                && self.state.since_ms.is_some()
+                && !unread.iter().any(|shard| listed.contains(shard))
+            {
+                if now_ms < stuck_since_ms + ENDED_WAIT_MS {
+                    self.stuck_since_ms = Some(stuck_since_ms);
+                } else {
+                    for shard in unread {
+                        self.break_off(shard, "it was merged, and no node has its last entries");
+                    }
+                    self.state.checkpoint = None;
+                }
             }
             return;
         }
@@ -285,6 +306,77 @@ impl Progress {
             checkpoint.from_ms.get_or_insert(ended_ms);
             self.state.since_ms.get_or_insert(ended_ms);
         }
+    }
+}
+
+/// Merges (F6).
+impl Progress {
+    /// The next shard that a merge may have ended, because it is not listed. Its last entries are to be read before
+    /// [`Progress::next_shards`] is called again.
+    pub fn next_ended(&self, round: &mut Round, listed: &[ShardId]) -> Option<ShardId> {
+        let children = self
+            .state
+            .children
+            .iter()
+            .filter(|(_, parent)| round.has_read(**parent));
+        let mut known = self
+            .state
+            .cursors
+            .keys()
+            .chain(children.map(|(child, _)| child))
+            .copied();
+        let shard = known.find(|shard| !round.asked_ended.contains(shard) && !listed.contains(shard))?;
+        round.asked_ended.insert(shard);
+        Some(shard)
+    }
+
+    /// Takes entries of a shard that `merge` has ended. Returns whether more are to be read.
+    pub fn take_ended(
+        &mut self,
+        round: &mut Round,
+        shard: ShardId,
+        page: LogPage,
+        merge: &Merge,
+    ) -> Result<bool, Error> {
+        let has_base = self.state.checkpoint.is_none();
+        self.state.children.remove(&shard);
+        let first = first_cursor(recoveries(page.epoch), has_base);
+        self.state.cursors.entry(shard).or_insert(first);
+        let last = page.applied;
+        if self.position(shard).0 < last && !self.take_entries(shard, page)? {
+            return Ok(false);
+        }
+        if self.position(shard).0 < last {
+            return Ok(true);
+        }
+        round.ended.insert(shard);
+
+        // After a break the merged shard needs a base in any case, and the other part may not be followed.
+        let (parts, merged) = ([merge.left.shard, merge.right.shard], merge.merged);
+        let is_unbroken = self.state.since_ms.is_some();
+        if is_unbroken && !parts.iter().all(|part| round.ended.contains(part)) {
+            return Ok(false);
+        }
+        self.push(&ArchiveRecord::Merge {
+            ended: parts.into(),
+            merged,
+        });
+        self.state.cursors.retain(|shard, _| !parts.contains(shard));
+        self.reading.take_if(|reading| parts.contains(reading));
+        for parent in self
+            .state
+            .children
+            .values_mut()
+            .filter(|parent| parts.contains(parent))
+        {
+            *parent = merged;
+        }
+        if is_unbroken {
+            self.state
+                .cursors
+                .insert(merged, first_cursor(recoveries(merge.epoch()), has_base));
+        }
+        Ok(false)
     }
 }
 

@@ -69,7 +69,7 @@ impl Batches {
         for shard in window.shards().filter(|shard| replay.applied(*shard).is_none()) {
             window.visit(shard, |_, op| match op {
                 Op::Prepare(prepare) if self.0.contains(&prepare.batch) => Err(Fault::NoCut(
-                    "a shard was being split, and the clocks of the leaders differed",
+                    "a shard was being split or merged, and the clocks of the leaders differed",
                 )),
                 _ => Ok(()),
             })?;

@@ -32,7 +32,7 @@ pub(super) struct Chain {
 /// What the chain has of one shard.
 #[derive(Default)]
 struct Log {
-    /// `None` for the child of a split, which begins with the state that its parent's log gives it.
+    /// `None` for a shard that a split or merge has made, which begins with the state that the earlier logs give it.
     base: Option<Index>,
     /// The last stretch of entries without a gap.
     entries: Option<Range<Index>>,
@@ -127,6 +127,16 @@ impl Chain {
                     self.broken.insert(*shard);
                 }
             }
+            // The merged shard gets a base of its own for this checkpoint.
+            ArchiveRecord::Merge {
+                ended: (left, right), ..
+            } if !self.is_whole => {
+                for shard in [left, right] {
+                    self.loading.remove(shard);
+                    self.logs.remove(shard);
+                    self.broken.remove(shard);
+                }
+            }
             ArchiveRecord::Complete { begun_ms, ended_ms } => {
                 if !self.is_whole
                     && self.piece >= self.checkpoint.whole
@@ -136,7 +146,7 @@ impl Chain {
                 }
                 self.begun_ms = [self.begun_ms[1], self.is_whole.then_some(*begun_ms)];
             }
-            ArchiveRecord::Users { .. } => {}
+            ArchiveRecord::Users { .. } | ArchiveRecord::Merge { .. } => {}
         }
         Ok(true)
     }

@@ -13,7 +13,7 @@ use quorate_storage::ShardId;
 use quorate_store::replay::Replay;
 
 use super::fault::Fault;
-use super::spool::{Spool, commands};
+use super::spool::{Spool, apply_merge, commands};
 
 /// A time, and the rounds around it.
 #[derive(Clone, Copy)]
@@ -39,6 +39,12 @@ impl Cut {
         while let Some(shard) = left.pop_first() {
             let mut children = Vec::new();
             ends.insert(shard, end_of(shard, window, bounds, &mut children)?);
+            let is_whole = |shard| ends.get(&shard) == Some(&NO_END);
+            let merges = window
+                .merges()
+                .iter()
+                .filter(|merge| is_whole(merge.ended.0) && is_whole(merge.ended.1));
+            children.extend(merges.map(|merge| merge.merged));
             left.extend(children.into_iter().filter(|child| !ends.contains_key(child)));
         }
         // A shard that was read before the window is as old as that, and so is the split that made it.
@@ -66,6 +72,15 @@ impl Cut {
 
     /// Applies the entries of the window that are in the cut.
     pub(super) fn apply(mut self, window: &Spool, replay: &mut Replay) -> Result<(), Fault> {
+        self.apply_entries(window, replay)?;
+        while apply_merge(window.merges(), replay)?.is_some() {
+            self.apply_entries(window, replay)?;
+        }
+        Ok(())
+    }
+
+    /// Applies the entries of all shards that have a state.
+    fn apply_entries(&mut self, window: &Spool, replay: &mut Replay) -> Result<(), Fault> {
         // The child of a split has a state only after its parent is done. If the split is refused, it never has.
         while let Some((&shard, &end)) = self.0.iter().find(|(shard, _)| replay.applied(**shard).is_some()) {
             self.0.remove(&shard);

@@ -11,7 +11,7 @@ use super::chain::{Chain, records};
 use super::cut::{Bounds, Cut};
 use super::fault::Fault;
 use super::percolator;
-use super::spool::Spool;
+use super::spool::{Merge, Spool};
 use super::state::State;
 use crate::{Catalog, Piece};
 
@@ -85,6 +85,21 @@ impl Replayer {
                 ArchiveRecord::Break { shard } => {
                     self.replay.remove(shard);
                     self.spool.remove(shard);
+                }
+                ArchiveRecord::Merge { ended, merged } if self.chain.is_whole() => {
+                    self.spool.push_merge(Merge {
+                        round: self.round,
+                        ended,
+                        merged,
+                    })
+                }
+                ArchiveRecord::Merge {
+                    ended: (left, right), ..
+                } => {
+                    for shard in [left, right] {
+                        self.replay.remove(shard);
+                        self.spool.remove(shard);
+                    }
                 }
                 ArchiveRecord::Complete { begun_ms, ended_ms } => self.end_round(begun_ms, ended_ms)?,
                 ArchiveRecord::Users { wall_ms, dump } if wall_ms <= self.time_ms => self.users = Some(dump),

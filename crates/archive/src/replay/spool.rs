@@ -17,6 +17,15 @@ pub(super) struct Spool {
     file: File,
     bytes: u64,
     runs: BTreeMap<ShardId, VecDeque<Run>>,
+    merges: Vec<Merge>,
+}
+
+/// A merge that is not applied yet. It follows all entries of the two shards that it has ended.
+#[derive(Clone, Copy)]
+pub(super) struct Merge {
+    pub(super) round: u64,
+    pub(super) ended: (ShardId, ShardId),
+    pub(super) merged: ShardId,
 }
 
 /// The place of one record of entries in the file.
@@ -34,6 +43,7 @@ impl Spool {
             file: tempfile::tempfile()?,
             bytes: 0,
             runs: BTreeMap::new(),
+            merges: Vec::new(),
         })
     }
 
@@ -48,6 +58,14 @@ impl Spool {
         });
         self.bytes += record.len() as u64;
         Ok(())
+    }
+
+    pub(super) fn push_merge(&mut self, merge: Merge) {
+        self.merges.push(merge);
+    }
+
+    pub(super) fn merges(&self) -> &[Merge] {
+        &self.merges
     }
 
     pub(super) fn remove(&mut self, shard: ShardId) {
@@ -75,7 +93,7 @@ impl Spool {
 
     /// Applies and forgets the entries of the rounds before `round`. Those of a shard that has no state yet stay.
     pub(super) fn apply_before(&mut self, round: u64, replay: &mut Replay) -> Result<(), Fault> {
-        // The loop repeats for the children of the splits that it has applied.
+        // The loop repeats for the shards that its splits and merges have made.
         loop {
             let mut due = Vec::new();
             for (shard, runs) in self
@@ -88,7 +106,14 @@ impl Spool {
             }
             if due.is_empty() {
                 self.runs.retain(|_, runs| !runs.is_empty());
-                return Ok(());
+                let Some(at) = apply_merge(
+                    &self.merges[..self.merges.partition_point(|merge| merge.round < round)],
+                    replay,
+                )?
+                else {
+                    return Ok(());
+                };
+                self.merges.remove(at);
             }
             for (shard, run) in due {
                 replay.apply(shard, &self.read(run)?)?;
@@ -109,6 +134,16 @@ impl Spool {
         }
         Ok(())
     }
+}
+
+/// Applies the first of these merges whose two shards have applied their last entries, and returns its position.
+pub(super) fn apply_merge(merges: &[Merge], replay: &mut Replay) -> Result<Option<usize>, Fault> {
+    for (at, merge) in merges.iter().enumerate() {
+        if replay.merge(merge.ended, merge.merged)? {
+            return Ok(Some(at));
+        }
+    }
+    Ok(None)
 }
 
 /// The commands of an entry. A membership change has none, nor has the first entry of a leader.

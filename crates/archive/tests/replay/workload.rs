@@ -131,6 +131,7 @@ impl Workload {
                 32..72 => load.step_txn(),
                 72..94 => load.step_archiver(),
                 94..99 => load.change_leader(),
+                _ if load.rng.one_in(3) => load.merge(),
                 _ if load.rng.one_in(2) => load.split(),
                 _ => load.collect_garbage(),
             }
@@ -153,6 +154,19 @@ impl Workload {
             // A shard that is still prepared refuses this.
             self.world
                 .split(Address::hashed(format!("r{account}").as_bytes()));
+        }
+    }
+
+    fn merge(&mut self) {
+        let account = self.rng.below(ACCOUNTS);
+        if self.rng.one_in(2) {
+            self.world.merge(&Address::from_key(
+                KeySpace::Txn,
+                format!("t{account}").as_bytes(),
+            ));
+        } else if self.batch.is_none() {
+            self.world
+                .merge(&Address::hashed(format!("r{account}").as_bytes()));
         }
     }
 

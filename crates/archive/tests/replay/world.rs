@@ -9,8 +9,8 @@ use quorate_archive::replay::{Error, Fault, Part, Times, replay};
 use quorate_archive::{Archive, WriterOptions};
 use quorate_proto::ordered::{OrderedPiece, OrderedWrite};
 use quorate_proto::{
-    ArchiveRecord, Base, Command, Content, Epoch, Membership, Op, Record, Split, Unsplittable,
-    encode_archive_record,
+    ArchiveRecord, Base, Command, Content, Epoch, Membership, Merge, MergeSide, MergeStep, Op, Record, Split,
+    Unsplittable, encode_archive_record,
 };
 use quorate_raft::{ConfState, Entry, Index, Payload, ReplicaId, SnapshotMeta};
 use quorate_request::{Address, KeySpace, Span};
@@ -34,6 +34,8 @@ pub(crate) struct World {
     pub(crate) records: Vec<ArchiveRecord>,
     pieces: Vec<Piece>,
     next_shard: u64,
+    /// The merges that the archiver has not recorded yet: their two shards, and the new one.
+    merges: Vec<((ShardId, ShardId), ShardId)>,
 }
 
 #[derive(Default)]
@@ -78,6 +80,7 @@ impl World {
             records: Vec::new(),
             pieces: Vec::new(),
             next_shard: 1,
+            merges: Vec::new(),
         };
         for span in [
             Span::from_slots(0..8192),
@@ -176,6 +179,7 @@ impl World {
     pub(crate) fn split(&mut self, border: Address) -> Option<ShardId> {
         let (parent, child) = (self.holder(&border), self.new_id());
         let split = Split {
+            is_automatic: false,
             border,
             child,
             replicas: vec![MEMBER],
@@ -190,6 +194,49 @@ impl World {
         };
         self.logs.insert(child, log);
         Some(child)
+    }
+
+    /// Merges the shard that has an address with its right neighbor. Returns the new shard, unless either refuses.
+    pub(crate) fn merge(&mut self, address: &Address) -> Option<ShardId> {
+        let side = |of: &Descriptor| MergeSide {
+            shard: of.shard,
+            span: of.span.clone(),
+            epoch: of.epoch,
+        };
+        let left = side(self.descriptor(self.holder(address)));
+        let is_next = |of: &&Descriptor| {
+            of.span.start() == left.span.end()
+                && of.span.key_space() == left.span.key_space()
+                && of.span.as_unsplittable().is_none()
+        };
+        let right = side(self.cluster.shards().find(is_next)?);
+        let (ended, merged) = ((left.shard, right.shard), self.new_id());
+        let freeze = MergeStep::Freeze(Box::new(Merge {
+            left,
+            right,
+            merged,
+            replicas: vec![MEMBER],
+        }));
+        for shard in [ended.0, ended.1] {
+            self.write(shard, Op::Merge(freeze.clone()));
+        }
+        let is_merged = self.cluster.merge(ended, merged).unwrap();
+        if !is_merged {
+            for shard in [ended.0, ended.1] {
+                self.write(shard, Op::Merge(MergeStep::Rollback(merged)));
+            }
+            return None;
+        }
+        let stamp_ms = self.logs[&ended.0].stamp_ms.max(self.logs[&ended.1].stamp_ms);
+        self.logs.insert(
+            merged,
+            Log {
+                stamp_ms,
+                ..Log::default()
+            },
+        );
+        self.merges.push((ended, merged));
+        Some(merged)
     }
 }
 
@@ -209,6 +256,13 @@ impl World {
     }
 
     pub(crate) fn read_log(&mut self, shard: ShardId) {
+        if let Some(at) = self.merges.iter().position(|(_, merged)| *merged == shard) {
+            let (ended, merged) = self.merges.remove(at);
+            for part in [ended.0, ended.1] {
+                self.read_log(part);
+            }
+            self.records.push(ArchiveRecord::Merge { ended, merged });
+        }
         let log = self.logs.get_mut(&shard).unwrap();
         let entries = log.entries[log.archived..].to_vec();
         log.archived = log.entries.len();

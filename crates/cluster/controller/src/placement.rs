@@ -1,11 +1,11 @@
 //! How each placement command changes the [`Config`], the desired assignment of stores to groups and of shards to
-//! groups. Groups join and leave, and shards are moved and split, as in the shard controller of MIT 6.5840. The
+//! groups. Groups join and leave, and shards are moved, split and merged, as in the shard controller of MIT 6.5840. The
 //! schedulers then move replicas to match.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::{CommandError, Config, Delta, FirstState, GroupId, Groups, Place, PlacementCommand};
-use quorate_request::Address;
+use quorate_request::{Address, Span};
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::first_span;
 
@@ -103,6 +103,7 @@ pub(crate) fn change(config: &Config, command: &PlacementCommand) -> Result<Opti
             child,
             border,
         } => split(config, *parent, *child, border)?,
+        PlacementCommand::Merge { shard, span } => merge(config, *shard, span),
     };
     Ok((delta != Delta::default()).then_some(delta))
 }
@@ -224,6 +225,88 @@ fn split(config: &Config, parent: ShardId, child: ShardId, border: &Address) -> 
         shards: BTreeMap::from([(parent, left), (child, right)]),
         ..Delta::default()
     })
+}
+
+/// The other shards of the config that begin in a shard's span.
+fn absorbed<'a>(
+    config: &'a Config,
+    shard: ShardId,
+    span: &'a Span,
+) -> impl Iterator<Item = (ShardId, &'a Place)> {
+    let others = config.shards.iter().filter(move |(other, _)| **other != shard);
+    others
+        .filter(|(_, place)| span.contains(place.span.start()))
+        .map(|(other, place)| (*other, place))
+}
+
+/// Any number of splits and merges may have made the shard, of which the config has only some. So it takes over all of
+/// the last shard that begins in its span, until the report of the rest is recorded as a split.
+fn merge(config: &Config, shard: ShardId, span: &Span) -> Delta {
+    let first = config
+        .shards
+        .iter()
+        .find(|(_, place)| place.span.contains(span.start()));
+    let end = absorbed(config, shard, span)
+        .map(|(_, place)| place.span.end())
+        .max();
+    let (Some((first, place)), Some(end)) = (first, end) else {
+        return Delta::default();
+    };
+    let ended = Place {
+        span: Span::NONE,
+        group: None,
+    };
+    let mut shards: BTreeMap<_, _> = absorbed(config, shard, span)
+        .map(|(other, _)| (other, ended.clone()))
+        .collect();
+    if let Some((before, _)) = place.span.split_at(span.start()) {
+        shards.insert(
+            *first,
+            Place {
+                span: before,
+                ..*place
+            },
+        );
+    }
+    shards.insert(
+        shard,
+        Place {
+            span: span.ending_at(end),
+            ..*place
+        },
+    );
+    Delta {
+        shards,
+        ..Delta::default()
+    }
+}
+
+/// Commands that record the merges which heartbeats have reported and the config lacks.
+///
+/// A report that covers a shard with a higher id is merely older than that shard's split, unless a forced recovery has
+/// brought back a shard that was merged.
+pub(crate) fn unrecorded_merges(
+    config: &Config,
+    map: &ShardMap,
+    is_recovered: impl Fn(ShardId) -> bool,
+) -> Vec<PlacementCommand> {
+    let is_merged = |last: &&quorate_proto::ShardHeartbeat| {
+        let recorded = config.shards.get(&last.shard);
+        if last.span.is_empty() || recorded.is_some_and(|place| place.span.covers(&last.span)) {
+            return false;
+        }
+        let newest = absorbed(config, last.shard, &last.span)
+            .map(|(other, _)| other)
+            .max();
+        newest.is_some_and(|newest| newest < last.shard || recorded.is_none() && is_recovered(last.shard))
+    };
+    let merged = map.all().map(|known| &known.last).filter(is_merged);
+    merged
+        .map(|last| PlacementCommand::Merge {
+            shard: last.shard,
+            span: last.span.clone(),
+        })
+        .collect()
 }
 
 /// Commands that record the splits which heartbeats have reported and the config lacks.

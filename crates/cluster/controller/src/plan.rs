@@ -45,7 +45,10 @@ impl Controller {
         leadership: Option<Leadership>,
         command: &PlacementCommand,
     ) -> Result<(), CommandError> {
-        if matches!(command, PlacementCommand::Split { .. }) {
+        if matches!(
+            command,
+            PlacementCommand::Split { .. } | PlacementCommand::Merge { .. }
+        ) {
             return Ok(());
         }
         if leadership.is_none() {
@@ -101,6 +104,7 @@ fn placed_stores(command: &PlacementCommand) -> impl Iterator<Item = &StoreId> {
         PlacementCommand::Leave(_)
         | PlacementCommand::Move { .. }
         | PlacementCommand::Rebalance
+        | PlacementCommand::Merge { .. }
         | PlacementCommand::Split { .. } => (None, None),
     };
     let of_groups = groups.into_iter().flat_map(|groups| groups.values().flatten());

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::{
     Answer, CommandError, Delta, Epoch, Left, LossRow, MemberRole, RECOVERY_STRIDE, Recovery, Service,
-    ShardHeartbeat, ShardMember, StoreState, Survivor, UnsplittableSet,
+    ShardHeartbeat, ShardMember, StoreState, Survivor, UnsplittableSet, replaces,
 };
 use quorate_raft::{ReplicaId, Term};
 use quorate_request::{Address, Span};
@@ -115,7 +115,9 @@ impl Controller {
         for shard in shards.into_iter().filter(|shard| *shard != CONTROLLER) {
             found.extend(self.loss(leadership, overview, &gone, shard));
         }
-        trim_overlaps(overview, &mut found);
+        let lost: BTreeSet<ShardId> = found.iter().map(|loss| loss.shard).collect();
+        drop_merged(overview, leadership.now_us, &lost, &mut found);
+        trim_overlaps(overview, &lost, &mut found);
         Ok(found)
     }
 
@@ -266,10 +268,56 @@ impl Controller {
     }
 }
 
+/// Keeps either a merged shard or its parts. The merged shard is newer, and wins unless nothing is left of it while its
+/// parts have survived.
+fn drop_merged(overview: &Overview, now_us: u64, lost: &BTreeSet<ShardId>, losses: &mut Vec<LossRow>) {
+    let survived: Vec<LossRow> = losses
+        .iter()
+        .filter(|loss| !loss.survivors.is_empty())
+        .cloned()
+        .collect();
+    losses.retain(|loss| {
+        let parts = survived
+            .iter()
+            .filter(|part| replaces((loss.shard, &loss.span), (part.shard, &part.span)));
+        !loss.survivors.is_empty() || !loss.span.gaps(parts.map(|part| &part.span)).is_empty()
+    });
+
+    let version_of = |shard: ShardId| {
+        let survivors = overview
+            .survivors
+            .of(now_us, shard)
+            .into_values()
+            .map(|of| of.epoch.version);
+        survivors
+            .chain(overview.map.get(shard).map(|known| known.last.epoch.version))
+            .max()
+    };
+    let reported = overview
+        .survivors
+        .0
+        .keys()
+        .flat_map(|shard| overview.survivors.of(now_us, *shard).into_values());
+    let led = overview
+        .map
+        .all()
+        .map(|known| &known.last)
+        .filter(|last| !lost.contains(&last.shard));
+    let existing: Vec<(ShardId, Span)> = (losses.iter().map(|loss| (loss.shard, loss.span.clone())))
+        .chain(reported.map(|of| (of.shard, of.span.clone())))
+        .chain(led.map(|last| (last.shard, last.span.clone())))
+        .collect();
+    losses.retain(|loss| {
+        !existing.iter().any(|(shard, span)| {
+            replaces((*shard, span), (loss.shard, &loss.span))
+                && version_of(*shard).is_none_or(|version| Some(version) > version_of(loss.shard))
+        })
+    });
+}
+
 /// Trims recovered spans so that they do not overlap newer shards. A survivor that has not applied a split still claims
 /// the child's part. A shard that overlaps in any other way is not recovered.
-fn trim_overlaps(overview: &Overview, losses: &mut [LossRow]) {
-    let lost: BTreeSet<ShardId> = losses.iter().map(|loss| loss.shard).collect();
+fn trim_overlaps(overview: &Overview, lost: &BTreeSet<ShardId>, losses: &mut [LossRow]) {
     let led = overview
         .map
         .all()
@@ -485,7 +533,12 @@ impl Controller {
     pub(crate) fn recoveries_on(&self, overview: &Overview, store: StoreId) -> Vec<Recovery> {
         let is_due = |of: &&Recovery| {
             let known = overview.map.get(of.shard);
-            of.store == store && !known.is_some_and(|known| is_done(of, known.last.epoch))
+            // If the shard has since been merged, the one that has its place is newer.
+            let is_merged = overview
+                .map
+                .at(of.span.start())
+                .is_some_and(|now| now.last.epoch.version > of.epoch.version && now.last.shard != of.shard);
+            of.store == store && !is_merged && !known.is_some_and(|known| is_done(of, known.last.epoch))
         };
         self.recoveries.values().filter(is_due).cloned().collect()
     }

@@ -111,7 +111,7 @@ impl ShardMap {
         {
             self.by_start.remove(known.last.span.start());
         }
-        // Drop the shards that overlap this span. They have been split, and will report their new spans.
+        // Drop the shards that overlap this span. They were merged, or were split and will report their new spans.
         for other in self.overlapping(&told.span) {
             if let Some(known) = self.shards.remove(&other) {
                 self.by_start.remove(known.last.span.start());
@@ -144,8 +144,8 @@ impl ShardMap {
                 known: (known.epoch, known.term),
             });
         }
-        // Every split raises the version of both halves. So of two shards that claim a slot, the one with the higher
-        // version has it.
+        // Every split and merge raises the version. So of two shards that claim a slot, the one with the higher version
+        // has it.
         for other in self.overlapping(&told.span) {
             let Some(known) = self.shards.get(&other).filter(|_| other != told.shard) else {
                 continue;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_proto::ordered::LockWait;
 use quorate_proto::{
     Answer, ArchiveAnswer, CLUSTER_VERSION_MIN, CommandError, ControlCommand, ControlQuery, Copies, Delta,
-    Epoch, FirstRegion, FirstState, Heartbeat, IDS_MAX, OnDemand, Order, PlacementCommand, Recovery,
+    Epoch, Feature, FirstRegion, FirstState, Heartbeat, IDS_MAX, OnDemand, Order, PlacementCommand, Recovery,
     SafePoint, SafePointCommand, Service, StoreRecord, Survivor, TIMESTAMP_COUNT_BITS, UnsplittableSet,
     Users, encode_config, encode_losses, encode_moves, encode_plan, encode_shards, encode_store_rows,
 };
@@ -397,7 +397,12 @@ impl StateMachine for Controller {
         let splits = self
             .heard_in(leadership)
             .map(|overview| placement::unrecorded(self.history.newest(), &overview.map));
-        let splits = splits.unwrap_or_default().into_iter();
+        let is_recovered = |shard| self.recoveries.contains_key(&shard);
+        let merges = self
+            .heard_in(leadership)
+            .filter(|_| self.version() >= Feature::Merges.since())
+            .map(|overview| placement::unrecorded_merges(self.history.newest(), &overview.map, is_recovered));
+        let splits = splits.into_iter().chain(merges).flatten();
         let spaces = self
             .heard_in(leadership)
             .map(|overview| self.unrecorded_key_spaces(overview));

@@ -231,8 +231,8 @@ pub enum Refusal {
     /// This node knows no shard that has the slot.
     #[error("no shard holds the slot")]
     NoShard,
-    /// The request was meant for a whole shard, and the shard was split.
-    #[error("the shard was split meanwhile")]
+    /// The request was meant for a whole shard, and the shard was split or merged.
+    #[error("the shard was split or merged meanwhile")]
     ShardSplit,
     /// The key does not fit the engine.
     #[error("the key is longer than {} bytes", quorate_model_common::KEY_BYTES_MAX)]

@@ -107,6 +107,8 @@ counters! {
             orders_taken: "Scheduling operations accepted by shards led here.",
             orders_void: "Scheduling operations rejected here as stale.",
             splits: "Splits of shards applied here.",
+            merges: "Merges of two shards carried out here.",
+            merges_rolled_back: "Times that a replica here was frozen for a merge that did not happen.",
             rerouted: "Requests rerouted because a split gave their slot to another shard.",
             snapshots_sent: "Snapshots that followers of shards led here have installed.",
             snapshots_begun: "Outgoing snapshots started.",

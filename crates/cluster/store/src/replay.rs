@@ -3,6 +3,8 @@
 //!
 //! Entries run through the code that replicas use, so the result is the state that the replicas had. The controller's
 //! shard cannot be replayed. Nothing is made durable, and flushed data stays in the engine.
+//!
+//! Codes such as F4 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 
@@ -15,13 +17,14 @@ use quorate_storage::engine::{Engine, WriteBatch};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::error::StoreError;
-use crate::host::spaces::SpaceList;
+use crate::host::spaces::{SpaceList, Undeleted};
 use crate::membership::split;
 use crate::model::coordinator::decisions;
-use crate::model::{self, offline, prepared, unsplittables};
+use crate::model::{self, garbage, offline, prepared, unsplittables};
 use crate::records::descriptor::{Applied, Descriptor, damaged};
 use crate::replica::detached::Detached;
 use crate::replica::execute::data_of;
+use crate::replica::merge::unite;
 use crate::shared::Shared;
 
 /// Shards that are being replayed into one engine. Methods that name a shard panic unless it is among
@@ -32,6 +35,8 @@ pub struct Replay {
     shards: BTreeMap<ShardId, Detached>,
     /// The bases whose rows are being loaded, each with its key prefix.
     loading: BTreeMap<ShardId, (Base, Space)>,
+    /// The shards that merges have ended, each with its last entry.
+    ended: BTreeMap<ShardId, Index>,
 }
 
 /// Loading and applying.
@@ -42,9 +47,10 @@ impl Replay {
     pub fn new(engine: Box<dyn Engine>) -> Self {
         Self {
             engine,
-            spaces: SpaceList::new(Shared::new(1)),
+            spaces: SpaceList::new(Shared::new(1), Undeleted::default()),
             shards: BTreeMap::new(),
             loading: BTreeMap::new(),
+            ended: BTreeMap::new(),
         }
     }
 
@@ -140,10 +146,55 @@ impl Replay {
         }
     }
 
+    /// Replaces two shards by their merge, if both have applied their logs up to where it froze them. Returns whether they
+    /// have.
+    pub fn merge(&mut self, (left, right): (ShardId, ShardId), merged: ShardId) -> Result<bool, StoreError> {
+        let frozen = |shard| {
+            let of = &self.shards.get(&shard)?.descriptor;
+            (of.frozen()?.merge.merged == merged).then_some(of)
+        };
+        let Some((of_left, of_right)) = frozen(left).zip(frozen(right)) else {
+            return Ok(false);
+        };
+        // F4: either space may still have flushed rows of the other shard's span.
+        for (of, space) in [(of_left, of_right.space), (of_right, of_left.space)] {
+            if of.space != space {
+                let spaces = Descriptor {
+                    space,
+                    is_shared: true,
+                    ..of.clone()
+                }
+                .spaces();
+                let removals = garbage::removals(&*self.engine, garbage::data_in(spaces, &of.span))?;
+                self.engine.write(removals)?;
+            }
+        }
+        let united = unite(&*self.engine, (of_left, of_right), StoreId(0))?;
+        self.engine.write_prepared(united.rows, WriteBatch::default())?;
+        for shard in [left, right] {
+            self.ended.extend(
+                self.shards
+                    .remove(&shard)
+                    .map(|state| (shard, state.applied.index)),
+            );
+        }
+        let state = Detached {
+            descriptor: united.descriptor,
+            applied: united.applied,
+            sessions: united.sessions,
+        };
+        self.shards.entry(merged).or_insert(state);
+        Ok(true)
+    }
+
     /// Applies an operation that is not in the shard's log, to complete a transaction. The shard's applied index stays
     /// as it is, but no entry of the log may follow.
     pub fn apply_extra(&mut self, shard: ShardId, op: Op) -> Result<(), StoreError> {
         let applied = self.shards[&shard].applied;
+        // The cut may lie between the freeze for a merge and its end.
+        self.shards
+            .entry(shard)
+            .and_modify(|state| state.descriptor.merge_state.frozen = None);
         let command = Command {
             behind_ms: Some(0),
             ..Command::new(applied.stamp_ms, None, op)
@@ -169,10 +220,11 @@ impl Replay {
         self.shards.values().map(|state| &state.descriptor)
     }
 
-    /// The last entry that a shard has applied; `None` if it has no state.
+    /// The last entry that a shard has applied; `None` if it has never had a state.
     #[must_use]
     pub fn applied(&self, shard: ShardId) -> Option<Index> {
-        self.shards.get(&shard).map(|state| state.applied.index)
+        let applied = self.shards.get(&shard).map(|state| state.applied.index);
+        applied.or_else(|| self.ended.get(&shard).copied())
     }
 
     /// The inverse of [`Replay::load`]: all rows of a shard as one chunk. Only for small shards, as in tests.

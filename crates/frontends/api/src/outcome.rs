@@ -86,6 +86,8 @@ impl From<CommandError> for Failed {
         let fault = match error {
             CommandError::ChangeUnderWay
             | CommandError::HoldsReplicas
+            | CommandError::MergeUnderWay
+            | CommandError::NotAligned
             | CommandError::NotHeardYet
             | CommandError::ShardChanged
             | CommandError::SplitUnderWay

@@ -235,8 +235,9 @@ pub fn placement_words(command: &PlacementCommand) -> Vec<String> {
             }
         }
         PlacementCommand::Rebalance => words.push("REBALANCE".into()),
-        // Only stores send it.
+        // Only stores send these.
         PlacementCommand::Split { .. } => words.push("SPLIT".into()),
+        PlacementCommand::Merge { .. } => words.push("MERGE".into()),
     }
     words
 }

@@ -19,7 +19,7 @@
 //! The table is replicated state (S2): only log entries change it, and snapshots contain it. Each session has one row,
 //! with `lowest`, the lowest sequence number that its client may still retry, and the stored answers. A large answer,
 //! or one of very many, gets a row of its own, so that later writes do not rewrite it. A split gives each answer to the
-//! shard that gets its key ([`divide`]), or to both ([`copy`]).
+//! shard that gets its key ([`divide`]), or to both ([`copy`]). A merge joins two tables ([`unite`]).
 //!
 //! # Bounds
 //!
@@ -31,6 +31,8 @@
 //! totals. A session that was opened later cannot have expired, so it is new to this shard, and needs no registration.
 //!
 //! Codes such as S2 name rules in `docs/internals/rules.md`.
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_proto::{
@@ -442,6 +444,75 @@ pub fn copy(txn: &mut Txn<'_>, view: &dyn View, (from, to): (Space, Space)) -> R
         }
     }
     Ok(())
+}
+
+/// Adds the table in `from` to the one in `into`, for a merge (F5). Returns the new totals, which the caller stores. The
+/// transaction must not have changes of either table.
+///
+/// # Errors
+///
+/// If the engine cannot be read, or a row is damaged.
+pub fn unite(
+    txn: &mut Txn<'_>,
+    view: &dyn View,
+    (into, from): (Space, Space),
+) -> Result<SessionTotals, EngineError> {
+    let spaces = [into, from];
+    let mut sessions: BTreeMap<u128, [Option<SessionRow>; 2]> = BTreeMap::new();
+    let mut expired_ms = [0; 2];
+    for (side, space) in spaces.into_iter().enumerate() {
+        expired_ms[side] = totals(view, space)?.expired_through_ms;
+        let (start, end) = session_range(space);
+        for pair in view.scan(&start, &end) {
+            let (key, value) = pair?;
+            let Some(client) = client_of(&key) else { continue };
+            let row = SessionRow::decode(&value).map_err(|_| malformed("session row"))?;
+            sessions.entry(client).or_default()[side] = Some(row);
+        }
+    }
+
+    let mut united = SessionTotals {
+        expired_through_ms: expired_ms[0].max(expired_ms[1]),
+        ..SessionTotals::default()
+    };
+    for (client, rows) in sessions {
+        // If one shard may have forgotten the session, a row would let the writes that ran there run again.
+        let is_forgotten = (0..2).any(|side| rows[side].is_none() && opened_ms(client) <= expired_ms[side]);
+        let lowest = rows.iter().flatten().map(|row| row.lowest).max().unwrap_or(0);
+        let mut held = BTreeMap::new();
+        for (space, row) in spaces.into_iter().zip(rows) {
+            for answer in row.into_iter().flat_map(|row| row.held) {
+                let place = (answer.seq, answer.position);
+                // Both halves of an ordered shard have the answers from before its split.
+                let is_kept = !is_forgotten && answer.seq >= lowest && !held.contains_key(&place);
+                if let Kept::OwnRow { bytes } = answer.kept {
+                    let key_in = |space| answer_key(space, client, answer.seq, answer.position);
+                    united.bytes += u64::from(bytes) * u64::from(is_kept);
+                    if is_kept && space == from {
+                        let value = view.get(&key_in(from))?;
+                        txn.put(
+                            key_in(into),
+                            value.ok_or_else(|| malformed("session row without its answer"))?,
+                        );
+                    } else if !is_kept && space == into {
+                        txn.delete(key_in(into));
+                    }
+                }
+                held.extend(is_kept.then_some((place, answer)));
+            }
+        }
+        if is_forgotten {
+            txn.delete(session_key(into, client));
+            continue;
+        }
+        united.sessions += 1;
+        united.answers += held.len() as u64;
+        let held = held.into_values().collect();
+        let encoded = SessionRow { lowest, held }.encode();
+        united.bytes += row_bytes(encoded.len());
+        txn.put(session_key(into, client), encoded);
+    }
+    Ok(united)
 }
 
 /// The row of the totals.

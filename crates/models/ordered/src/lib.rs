@@ -24,7 +24,7 @@ use quorate_storage::engine::{EngineError, View};
 
 pub use backup::BackupCursor;
 use failure::{Failure, Outcome};
-pub use percolator::safe_point::{safe_point, split};
+pub use percolator::safe_point::{merge, safe_point, split};
 use percolator::{collect, commit, get, locks, pessimistic, prewrite, resolve, rollback, status};
 pub use rows::key::{decode_key, encode_key};
 pub use rows::layout::{KIND, feature_of_pair, is_row_body, key_of_row, ranges};

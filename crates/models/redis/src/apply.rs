@@ -116,6 +116,7 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
         | Op::Decide(_)
         | Op::DecideAndPublish { .. }
         | Op::Overdue(_)
+        | Op::Merge(_)
         | Op::Each(_)
         | Op::Ran(_)
         | Op::Split(_) => Ok(Answer::Ok),

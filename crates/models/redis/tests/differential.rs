@@ -186,6 +186,7 @@ impl Model {
             | Op::Decide(_)
             | Op::DecideAndPublish { .. }
             | Op::Overdue(_)
+            | Op::Merge(_)
             | Op::Each(_)
             | Op::Ran(_)
             | Op::ConversionProgress { .. }

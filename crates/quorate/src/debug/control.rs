@@ -109,6 +109,7 @@ fn placement(of: &PlacementCommand) -> String {
             Vec::from_iter(parts).join("; ")
         }
         PlacementCommand::Rebalance => "rebalance".to_owned(),
+        PlacementCommand::Merge { shard, span } => format!("a merge has made shard {shard} with {span}"),
         PlacementCommand::Split {
             parent,
             child,

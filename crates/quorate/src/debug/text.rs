@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use quorate_proto::{
-    Command, ControlCommand, ExpireCondition, Expiry, OnDemand, Op, Run, SessionWrite, SetCondition,
-    SetExpiry,
+    Command, ControlCommand, ExpireCondition, Expiry, MergeStep, OnDemand, Op, Run, SessionWrite,
+    SetCondition, SetExpiry,
 };
 use quorate_raft::ReplicaId;
 use quorate_store::inspect::{Content, LoggedEntry, ShardReport, StateReport};
@@ -449,6 +449,13 @@ fn op(of: &Op) -> String {
                 replicas.join(", ")
             )
         }
+        Op::Merge(MergeStep::Freeze(merge)) => format!(
+            "(frozen to merge shards {} and {} into shard {})",
+            merge.left.shard, merge.right.shard, merge.merged
+        ),
+        Op::Merge(MergeStep::Commit(merged)) => format!("(the merge into shard {merged} happens)"),
+        Op::Merge(MergeStep::Rollback(merged)) => format!("(the merge into shard {merged} is rolled back)"),
+        Op::Merge(MergeStep::KeepStart) => "(the shard's first border counts as made by hand)".to_owned(),
         Op::Noop => "(time goes on)".to_owned(),
         Op::Control(command) => format!("(controller: {})", control::command(command)),
     }

@@ -226,6 +226,18 @@ wire! {
         /// A split of the shard is under way.
         #[error("BUSY a split of the shard is under way")]
         SplitUnderWay = 76,
+        /// The shards to merge have no common border.
+        #[error("ERR only two shards of which one begins where the other ends can be merged")]
+        NotNeighbors = 212,
+        /// The shards to merge are on different stores.
+        #[error("BUSY the replicas of the two shards are not on the same stores yet")]
+        NotAligned = 213,
+        /// A merge of the shard is under way.
+        #[error("BUSY a merge of the shard is under way")]
+        MergeUnderWay = 214,
+        /// Both shards to merge are larger than [`MERGE_BYTES_MAX`](crate::MERGE_BYTES_MAX).
+        #[error("ERR two shards can be merged only if one of them has at most 16 MiB")]
+        TooLargeToMerge = 215,
         /// The result would be longer than a value may be.
         #[error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")]
         TooLong = 5,

@@ -12,7 +12,7 @@ use quorate_request::Span;
 use quorate_storage::{ClusterId, ShardId, StoreId};
 
 use crate::codec::{Fixed, wire};
-use crate::{Answer, BackupStep, Epoch, FirstRegion, Membership, encode_archive_answer};
+use crate::{Answer, BackupStep, Epoch, FirstRegion, Membership, Merge, encode_archive_answer};
 
 wire! {
     /// An item of an archive. Their order matters.
@@ -59,6 +59,13 @@ wire! {
             /// The reply to `QUORATE USERS DUMP`.
             dump: Bytes,
         } = 6,
+        /// Two shards have become a new one. The records before this one have all entries that count of both.
+        Merge {
+            /// The two shards.
+            ended: (ShardId, ShardId),
+            /// The new one. Its entries follow the first state that the merge gives it.
+            merged: ShardId,
+        } = 212,
     }
 
     /// The state of a shard after one entry of its log, except for the rows.
@@ -103,6 +110,18 @@ wire! {
             /// Its term.
             term: Term,
         } = 3,
+        /// Like [`ArchiveQuery::LogAt`], for a shard that a merge has ended. It is sent to any other shard on the store.
+        /// Answers an [`ArchiveAnswer::EndedLog`], or Nil if the store does not have these entries.
+        EndedLog {
+            /// The store.
+            store: StoreId,
+            /// The shard that has ended.
+            shard: ShardId,
+            /// The index of the last entry that the archive has.
+            index: Index,
+            /// Its term.
+            term: Term,
+        } = 212,
     }
 
     /// The content of a bulk answer to an archiver.
@@ -131,6 +150,13 @@ wire! {
             /// The number of changes to the users.
             users: u64,
         } = 4,
+        /// A part of the log of a shard that a merge has ended.
+        EndedLog {
+            /// The entries. The last one that counts as applied has frozen the shard.
+            page: Box<LogPage>,
+            /// The merge.
+            merge: Box<Merge>,
+        } = 212,
     }
 
     /// Applied entries of a shard, and the shard as its leader has applied it.

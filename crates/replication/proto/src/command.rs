@@ -47,7 +47,7 @@ impl Command {
 }
 
 /// The newest version of a command's bytes that this build reads.
-pub const COMMAND_VERSION: u8 = WITH_ARCHIVES;
+pub const COMMAND_VERSION: u8 = WITH_MERGES;
 
 /// The versions of an entry's encoding. An entry has the cluster version that introduced its operation, and that also
 /// decides how it is applied. Version 1 lacks the wall clock.
@@ -66,6 +66,7 @@ const WITH_MESSAGE_ORDER: u8 = 12;
 const WITH_TIKV_TRANSACTIONS: u8 = 13;
 pub(crate) const WITH_SHARED_ENTRIES: u8 = 14;
 const WITH_ARCHIVES: u8 = 15;
+const WITH_MERGES: u8 = 16;
 
 /// Set in the flags byte when a session follows the time.
 pub(crate) const FLAG_SESSION: u8 = 1;
@@ -183,6 +184,7 @@ pub fn feature_of(source: &[u8]) -> Option<Feature> {
         Some(&WITH_TIKV_TRANSACTIONS) => Some(Feature::TikvTransactions),
         Some(&WITH_SHARED_ENTRIES) => Some(Feature::SharedEntries),
         Some(&WITH_ARCHIVES) => Some(Feature::Archives),
+        Some(&WITH_MERGES) => Some(Feature::Merges),
         _ => None,
     }
 }

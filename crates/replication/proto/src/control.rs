@@ -200,6 +200,7 @@ impl ControlCommand {
         match self {
             Self::SetUsers { .. } => Some(Feature::Users),
             Self::Copied(_) => Some(Feature::Archives),
+            Self::Place(PlacementCommand::Merge { .. }) => Some(Feature::Merges),
             Self::SetAtomic { .. } => Some(Feature::CrossShard),
             Self::MakeKeySpace { space, .. } | Self::RecordKeySpace(FirstRegion { space, .. }) => {
                 Some(Feature::of_key_space(*space))

@@ -36,6 +36,7 @@ mod key_events;
 mod library;
 mod locks;
 mod membership;
+mod merge;
 mod messages;
 mod node;
 mod op;
@@ -96,6 +97,9 @@ pub use locks::{
     Prepare, PreparedAnswer, ReadVersion, Release, RowRange, TimedLockedSlots, ValidateRead, WatchedKey,
 };
 pub use membership::{Epoch, Manage, MemberRole, Membership, ShardInfo, ShardMember, SplitIds};
+pub use merge::{
+    Frozen, MERGE_BYTES_MAX, Merge, MergeBody, MergeMessage, MergeSide, MergeState, MergeStep, replaces,
+};
 pub use messages::{
     NodeMessages, Pairs, PeerMessages, decode_elements, decode_pairs, encode_element, encode_pair,
 };
@@ -131,11 +135,12 @@ pub use shared_entry::{Commands, EntryWriter};
 pub use stored::{
     META_VERSION, decode_admission, decode_archive_answer, decode_archive_record, decode_archive_state,
     decode_conf_change, decode_conf_state, decode_config, decode_copies, decode_delta, decode_entry,
-    decode_epoch, decode_first_region, decode_first_state, decode_membership, decode_moment, decode_payload,
-    decode_recovery, decode_safe_point, decode_service, decode_shard_info, decode_snapshot_meta, decode_span,
-    decode_store_record, decode_users, encode_admission, encode_archive_answer, encode_archive_record,
-    encode_archive_state, encode_conf_change, encode_conf_state, encode_config, encode_copies, encode_delta,
-    encode_entry, encode_epoch, encode_first_region, encode_first_state, encode_membership, encode_moment,
+    decode_epoch, decode_first_region, decode_first_state, decode_membership, decode_merge_state,
+    decode_moment, decode_payload, decode_recovery, decode_safe_point, decode_service, decode_shard_info,
+    decode_snapshot_meta, decode_span, decode_store_record, decode_users, encode_admission,
+    encode_archive_answer, encode_archive_record, encode_archive_state, encode_conf_change,
+    encode_conf_state, encode_config, encode_copies, encode_delta, encode_entry, encode_epoch,
+    encode_first_region, encode_first_state, encode_membership, encode_merge_state, encode_moment,
     encode_payload, encode_recovery, encode_safe_point, encode_service, encode_shard_info,
     encode_snapshot_meta, encode_span, encode_store_record, encode_users,
 };

@@ -14,7 +14,7 @@ wire! {
     pub struct Epoch {
         /// Raised by membership changes.
         pub conf_ver: u64,
-        /// Raised by splits.
+        /// Raised by splits and merges, also by a merge that is rolled back.
         pub version: u64,
     }
 
@@ -106,6 +106,14 @@ wire! {
         /// [`ShardUsage::has_load_border`](crate::ShardUsage::has_load_border)). Only sent as an
         /// [`Order`](crate::Order), and only under [`Feature::ScheduledSplits`](crate::Feature::ScheduledSplits).
         SplitByLoad = 200,
+        /// Merges the shard with its right neighbor, whose replicas must be on the same stores. Answers Ok once this
+        /// shard is frozen; the merge itself takes a moment, and may still be rolled back.
+        Merge {
+            /// The shard that begins where this one ends.
+            right: ShardId,
+            /// Whether no operator has asked for it. It is then refused if the border was made by hand.
+            is_automatic: bool,
+        } = 212,
         /// Transfers leadership to a store. Answers Ok once the transfer has begun.
         Transfer {
             /// A store with a voter of the shard.
@@ -131,5 +139,13 @@ wire! {
         /// A time in milliseconds at which an exactly-once write session may be opened: the shard's time (T1), but
         /// later than the sessions that it has forgotten (S3).
         pub session_ms: u64 as Fixed,
+    }
+}
+
+impl ShardInfo {
+    /// Whether this describes a shard that a merge has ended. Only such a shard has a span and no members.
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        !self.span.is_empty() && self.membership.members.is_empty()
     }
 }

@@ -11,14 +11,14 @@ use quorate_raft::ReplicaId;
 use quorate_request::{Address, Unsplittable};
 use quorate_storage::{ShardId, StoreId};
 
-use crate::codec::{Fixed, wire};
+use crate::codec::{Added, Fixed, wire};
 use crate::locks::{Finish, Prepare};
 use crate::ordered::OrderedWrite;
 use crate::set::{self, compare_and_set};
 use crate::sets::{self, Sets};
 use crate::{
-    ControlCommand, CrossShard, Decide, Epoch, Expiry, Feature, ForwardBody, Publication, Query, Reply,
-    SetCondition, SetExpiry,
+    ControlCommand, CrossShard, Decide, Epoch, Expiry, Feature, ForwardBody, MergeStep, Publication, Query,
+    Reply, SetCondition, SetExpiry,
 };
 
 /// The tag byte of [`Op::Split`].
@@ -227,6 +227,9 @@ wire! {
         Decide(Box<Decide>) = 73,
         /// Splits the shard in two. Answers Ok. Proposed by the shard's leader only.
         Split(Box<Split>) = TAG_SPLIT,
+        /// A step of a merge with a neighbor. Answers Ok, or an error if it has no effect. Proposed by the shard's leader
+        /// only.
+        Merge(MergeStep) = 212,
         /// Like [`Op::Settle`], for a write at this address of an ordered key space or of a database.
         SettleAt(Address) = 56,
         /// The leader records how far it has converted the shard's large keys to their new encodings. From the first
@@ -306,6 +309,8 @@ wire! {
         pub child: ShardId,
         /// Its replicas, one on each store with a voter of the shard, sorted by replica.
         pub replicas: Vec<(ReplicaId, StoreId)>,
+        /// Whether no operator has asked for this border.
+        pub is_automatic: bool as Added,
         /// The shard's epoch when the leader proposed the split. If it has changed since, the entry does nothing.
         pub epoch: Epoch,
     }
@@ -399,6 +404,8 @@ impl Op {
             Op::Prepare(_) | Op::Finish(_) | Op::CrossShard(_) | Op::Decide(_) => Some(Feature::CrossShard),
             Op::Overdue(_) | Op::DecideAndPublish { .. } => Some(Feature::MessageOrder),
             Op::Control(command) => command.feature(),
+            Op::Merge(_) => Some(Feature::Merges),
+            Op::Split(split) if split.is_automatic => Some(Feature::ScheduledSplits),
             Op::Split(split) if Unsplittable::at(split.border.slot()).is_some() => Some(Feature::CrossShard),
             Op::SettleAt(address) if Unsplittable::at(address.slot()).is_some() => Some(Feature::CrossShard),
             Op::Split(split) => split.border.key_space().map(|_| Feature::OrderedKeys),
@@ -454,6 +461,7 @@ impl Op {
             | Op::CrossShard(_)
             | Op::Decide(_)
             | Op::DecideAndPublish { .. }
+            | Op::Merge(_)
             | Op::Overdue(_)
             | Op::Each(_)
             | Op::Ran(_)

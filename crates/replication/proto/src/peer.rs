@@ -9,12 +9,12 @@ use quorate_request::Span;
 use quorate_storage::{ShardId, StoreId};
 
 use crate::clients::ClientsMessage;
-use crate::codec::{AtMost, Fixed, wire};
+use crate::codec::{Added, AtMost, Fixed, wire};
 use crate::relay::CircuitMessage;
 use crate::{
     Answer, CoalescedHeartbeat, DiskReport, Epoch, FirstRegion, Heartbeat, HeartbeatAnswer, Manage,
-    Membership, Op, PubSubMessage, Query, Recovery, SURVIVORS_MAX, SentinelHello, Session, ShardInfo,
-    Survivor, UsersMessage,
+    Membership, MergeMessage, MergeState, Op, PubSubMessage, Query, Recovery, SURVIVORS_MAX, SentinelHello,
+    Session, ShardInfo, Survivor, UsersMessage,
 };
 
 wire! {
@@ -97,6 +97,8 @@ wire! {
         Circuit(Box<CircuitMessage>) = 160,
         /// The state of the sender's Sentinel port. The server handles it; it never reaches the store.
         Sentinel(Box<SentinelHello>) = 180,
+        /// Coordinates the merge of two shards.
+        Merge(Box<MergeMessage>) = 212,
     }
 
     /// A Raft message of one shard.
@@ -254,6 +256,8 @@ wire! {
         pub span: Span,
         /// The shard's time (T1).
         pub stamp_ms: u64 as Fixed,
+        /// What the shard knows of merges.
+        pub merge_state: MergeState as Added,
         /// The shard's replicas and their stores.
         pub membership: Membership,
     }

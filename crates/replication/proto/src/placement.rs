@@ -59,6 +59,14 @@ wire! {
             /// The split key: the first slot or key of the new shard.
             border: Address,
         } = 5,
+        /// Records that merges have made a shard. It replaces the shards that begin in its span, and has the group of
+        /// its first address. A repeated command changes nothing.
+        Merge {
+            /// The new shard.
+            shard: ShardId,
+            /// Its slots or keys.
+            span: Span,
+        } = 212,
     }
 
     /// A shard's entry in a [`Config`].
@@ -88,7 +96,7 @@ wire! {
     pub struct Delta {
         /// Groups that changed, with their stores; none if the group is gone.
         pub groups: BTreeMap<GroupId, Option<BTreeSet<StoreId>>>,
-        /// Shards that changed, with their places.
+        /// Shards that changed, with their places. An empty span says that a merge has ended the shard.
         pub shards: BTreeMap<ShardId, Place>,
     }
 }
@@ -103,7 +111,13 @@ impl Config {
                 None => self.groups.remove(group),
             };
         }
-        self.shards.extend(delta.shards.clone());
+        for (shard, place) in &delta.shards {
+            if place.span.is_empty() {
+                self.shards.remove(shard);
+            } else {
+                self.shards.insert(*shard, place.clone());
+            }
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use quorate_raft::{Index, Term};
 use quorate_request::Span;
 use quorate_storage::ShardId;
 
-use crate::codec::{Fixed, wire};
+use crate::codec::{Added, Fixed, wire};
 
 wire! {
     /// A query from one worker to all workers of a store. It is ordered after all earlier publish/subscribe messages of
@@ -52,6 +52,8 @@ wire! {
         pub span: Span,
         /// The replica leads, and has applied an entry of its term. So it has resent all messages that it keeps.
         pub leads: bool,
+        /// If the shard is frozen for a merge, the id of the new shard. Otherwise 0.
+        pub merges_into: u64 as Added,
         /// The term of the last applied entry.
         pub term: Term,
         /// The index of that entry.

@@ -217,6 +217,7 @@ impl Query {
             Query::Control(ControlQuery::SafePoint) => Some(Feature::OrderedKeys),
             Query::Listing { .. } => Some(Feature::Corrections),
             Query::ReadIndex => Some(Feature::FollowerReads),
+            Query::Archive(ArchiveQuery::EndedLog { .. }) => Some(Feature::Merges),
             Query::Archive(_) | Query::Control(ControlQuery::ForArchiver) => Some(Feature::Archives),
             Query::Backup(_) => Some(Feature::Backups),
             Query::LockSlots(_)

@@ -7,7 +7,7 @@ use quorate_request::Span;
 use crate::codec::{DecodeError, Reader, Wire, only};
 use crate::{
     Admission, ArchiveAnswer, ArchiveRecord, ArchiveState, Config, Copies, Delta, Epoch, FirstRegion,
-    FirstState, Membership, Moment, Recovery, SafePoint, Service, ShardInfo, StoreRecord, Users,
+    FirstState, Membership, MergeState, Moment, Recovery, SafePoint, Service, ShardInfo, StoreRecord, Users,
 };
 
 /// The version of these encodings that this build writes, and the newest that it reads.
@@ -18,7 +18,7 @@ macro_rules! stored {
         #[doc = concat!("Appends a stored ", $what, ": a version byte and its bytes.")]
         pub fn $encode(out: &mut Vec<u8>, value: &$type) {
             out.push(META_VERSION);
-            value.put(out);
+            <$type as Wire>::put(value, out);
         }
 
         #[doc = concat!("Reads a stored ", $what, "; byte strings in it are slices of `source`.")]
@@ -52,6 +52,7 @@ stored! {
     FirstRegion: "first region", encode_first_region, decode_first_region;
     Span: "span", encode_span, decode_span;
     Membership: "membership", encode_membership, decode_membership;
+    MergeState: "merge state", encode_merge_state, decode_merge_state;
     Moment: "moment of a backup", encode_moment, decode_moment;
     ShardInfo: "shard description", encode_shard_info, decode_shard_info;
     ArchiveRecord: "record of an archive", encode_archive_record, decode_archive_record;

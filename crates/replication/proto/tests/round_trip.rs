@@ -447,6 +447,7 @@ fn probes_and_changed_keys_come_back_as_they_were() {
         shard: quorate_storage::ShardId(7),
         span: quorate_request::Span::ALL_SLOTS,
         leads: true,
+        merges_into: 0,
         term: g.term(),
         applied: g.index(),
         published: EntryMark {

@@ -414,6 +414,7 @@ impl Links {
                 | PeerMessage::Users(_)
                 | PeerMessage::PubSub(_)
                 | PeerMessage::FirstRegion(_)
+                | PeerMessage::Merge(_)
                 | PeerMessage::Atomic(_)
                 | PeerMessage::Copies(_)
                 | PeerMessage::CoalescedHeartbeat(_)

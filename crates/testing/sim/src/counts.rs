@@ -92,6 +92,12 @@ counts! {
         mixed_messages: u64,
         /// Runs in which a rolling upgrade raised the cluster's version during the safety phase.
         upgrades_under_faults: u64,
+        /// Merges of two shards.
+        merges: u64,
+        /// Replicas that were frozen for a merge, and served again.
+        merge_rollbacks: u64,
+        /// Faults that were aimed at a step of a merge.
+        merge_strikes: u64,
     }
 }
 

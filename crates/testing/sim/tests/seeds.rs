@@ -55,6 +55,11 @@ fn assert_everything_is_reached(summary: &Summary) {
     ];
     assert!(common.iter().all(|count| *count > summary.runs), "{seen:?}");
     assert!(seen.upgrades_under_faults * 20 >= summary.runs, "{seen:?}");
+    let of_merges = [seen.merges, seen.merge_rollbacks, seen.merge_strikes];
+    assert!(
+        of_merges.iter().all(|count| count * 20 >= summary.runs),
+        "{seen:?}"
+    );
 }
 
 fn assert_followers_serve(summary: &Summary, one_in: u64) {

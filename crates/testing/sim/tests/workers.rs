@@ -172,6 +172,7 @@ pub(crate) fn hear_of_a_child_early() {
         .unwrap();
     let own = ReplicaId(100);
     let split = Split {
+        is_automatic: false,
         border: Address::from_slot(8000),
         child,
         replicas: vec![(own, StoreId(1)), (ReplicaId(own.0 + 1), PEER)],

@@ -47,7 +47,8 @@ use self::peers::PeerTable;
 use self::pending_actions::{PendingActions, RequestEvent};
 use self::process::Process;
 use self::round_trips::RoundTrips;
-use self::spaces::SpaceList;
+
+use self::spaces::{SpaceList, Undeleted};
 use self::turn::Turn;
 use crate::api::{ClientOutcome, RequestId};
 use crate::counters::Counters;
@@ -103,7 +104,10 @@ impl Host {
         Ok(Self {
             version: ClusterVersion::load(&*engine)?,
             turn: Turn::new(process.number()),
-            spaces: SpaceList::new(team.common().next_space.clone()),
+            spaces: SpaceList::new(
+                team.common().next_space.clone(),
+                Undeleted(team.common().undeleted.clone()),
+            ),
             read_budget: ReadBudget::new(options.work_rows_max, options.turn_rows_max()),
             process,
             team,
@@ -300,6 +304,7 @@ impl Host {
     }
 
     pub(crate) fn drop_data(&mut self, batch: BatchSeq, shard: ShardId, garbage: Vec<Garbage>) {
+        self.spaces.undeleted.add(&garbage);
         self.durability.after_batch(batch, shard, Next::Drop(garbage));
     }
 

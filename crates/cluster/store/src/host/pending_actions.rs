@@ -55,6 +55,8 @@ pub(crate) enum Purpose {
     Users(RequestId),
     /// A split of this shard needs ids for the new shard and its replicas.
     Split(ShardId),
+    /// So does a merge of this shard with its right neighbor.
+    Merge(ShardId),
     /// A key space is wanted here.
     KeySpace(OnDemand),
     /// This store registers.

@@ -3,6 +3,8 @@
 //!
 //! Abandoned data is deleted in slices, and only once the batch that dropped the last reference is durable. Deletion is
 //! not ordered with batches, so it could otherwise survive a crash that undoes that batch.
+//!
+//! Codes such as F4 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -38,11 +40,42 @@ impl FreshSpaces {
     }
 }
 
+/// For each space, how many pieces of garbage some worker has yet to delete in it. A merge copies no rows into a space
+/// that has any, because they might be deleted with it (F4).
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Undeleted(pub(super) Shared<BTreeMap<Space, usize>>);
+
+impl Undeleted {
+    /// Counts garbage from the moment it is abandoned, which is before [`SpaceList::drop_data`] gets it.
+    pub(crate) fn add(&self, garbage: &[Garbage]) {
+        let mut counts = self.0.lock();
+        for garbage in garbage {
+            *counts.entry(garbage.space()).or_default() += 1;
+        }
+    }
+
+    fn remove(&self, space: Space) {
+        let mut counts = self.0.lock();
+        let count = counts
+            .get_mut(&space)
+            .expect("garbage is counted when it is abandoned");
+        *count -= 1;
+        if *count == 0 {
+            counts.remove(&space);
+        }
+    }
+
+    pub(crate) fn has(&self, space: Space) -> bool {
+        self.0.lock().contains_key(&space)
+    }
+}
+
 /// The unused spaces, and the data that is being removed.
 #[derive(Debug)]
 pub(crate) struct SpaceList {
     fresh: FreshSpaces,
-    ranges: VecDeque<(Vec<u8>, Vec<u8>)>,
+    pub(crate) undeleted: Undeleted,
+    ranges: VecDeque<(Space, Vec<u8>, Vec<u8>)>,
     pub(super) scattered: Scattered,
     /// Paused shards, with the remaining ticks in which they apply no commands.
     paused: BTreeMap<ShardId, usize>,
@@ -53,6 +86,8 @@ pub(crate) struct SpaceList {
 pub(super) struct Scattered {
     left: VecDeque<Garbage>,
     search: Search<(WriteBatch, Option<Garbage>)>,
+    /// The spaces of the scans that have ended since the last tick.
+    ended: Vec<Space>,
 }
 
 impl Scattered {
@@ -63,7 +98,8 @@ impl Scattered {
                 .search
                 .run(searcher, move |rows| first.next_entries(rows, SLICE))?
         {
-            self.left.pop_front();
+            let scanned = self.left.pop_front().filter(|_| rest.is_none());
+            self.ended.extend(scanned.as_ref().map(Garbage::space));
             self.left.extend(rest);
             if !batch.changes.is_empty() {
                 return Ok(Some(batch));
@@ -75,9 +111,10 @@ impl Scattered {
 
 impl SpaceList {
     /// `next` and all spaces above it were never used.
-    pub(crate) fn new(next: Shared<u32>) -> Self {
+    pub(crate) fn new(next: Shared<u32>, undeleted: Undeleted) -> Self {
         Self {
             fresh: FreshSpaces(next),
+            undeleted,
             ranges: VecDeque::new(),
             scattered: Scattered::default(),
             paused: BTreeMap::new(),
@@ -98,7 +135,7 @@ impl SpaceList {
     pub(crate) fn drop_data(&mut self, garbage: Vec<Garbage>) {
         for garbage in garbage {
             match garbage {
-                Garbage::Keys(_, range) => self.ranges.push_back(range),
+                Garbage::Keys(space, (start, end)) => self.ranges.push_back((space, start, end)),
                 Garbage::Expiry(..) => self.scattered.left.push_back(garbage),
             }
         }
@@ -124,10 +161,14 @@ impl SpaceList {
             *ticks -= 1;
             *ticks > 0
         });
+        for space in self.scattered.ended.drain(..) {
+            self.undeleted.remove(space);
+        }
         let count = self.ranges.len().min(RANGES);
         for at in (0..count).rev() {
-            let (start, end) = &self.ranges[at];
+            let (space, start, end) = &self.ranges[at];
             if !engine.drop_range(start, end, SLICE / count)? {
+                self.undeleted.remove(*space);
                 self.ranges.remove(at);
             }
         }

@@ -12,14 +12,17 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use quorate_proto::{
-    Epoch, Membership, Outcome, RaftEnvelope, SessionTotals, ShardInfo, UnknownReason, UnsplittableSet,
+    Epoch, Membership, MergeState, Outcome, RaftEnvelope, SessionTotals, ShardInfo, UnknownReason,
+    UnsplittableSet,
 };
 use quorate_raft::{ConfState, HardState, Index, MessageBody, ReplicaId, Term};
 use quorate_request::Span;
 use quorate_storage::log::LogOp;
 use quorate_storage::{ShardId, StoreId};
 
+use super::merge::drop_merge_plan;
 use super::split::campaign_for_child;
 use super::split_checker::drop_split_plan;
 use crate::error::StoreError;
@@ -63,7 +66,9 @@ impl UnknownShards {
             shards.tell(host, from, shard);
             return Ok(());
         }
-        let must_wait = registry.is_awaiting_start(shard) || host.durability.is_erasing(shard);
+        let must_wait = registry.is_awaiting_start(shard)
+            || registry.is_merging(shard)
+            || host.durability.is_erasing(shard);
         if must_wait || host.is_stopping() {
             return Ok(());
         }
@@ -141,6 +146,7 @@ fn create(
         is_shared: false,
         is_new: false,
         given_away: UnsplittableSet::NONE,
+        merge_state: MergeState::default(),
     };
     let applied = Applied::default();
     let records = [descriptor.record(), applied.record(shard)];
@@ -196,33 +202,26 @@ pub(crate) fn remove(
     let registry = host.registry().clone();
     let mut registry = registry.lock();
     // A split on another worker has just written a newer state of this replica (K2). Skip the removal; it is reported
-    // again within a second.
-    if registry.is_awaiting_start(shards[at].descriptor().shard) {
+    // again within a second. The same goes if another worker has just begun to merge the shard (F3).
+    let shard = shards[at].descriptor().shard;
+    if registry.is_awaiting_start(shard) || registry.is_merging(shard) {
         return Ok(());
     }
-    end_all(host, shards, at);
-    let replica = shards.remove(at);
-    let dirty = shards.iter().filter(|replica| replica.is_dirty());
-    host.turn.list_anew(dirty.map(Replica::at));
-    let (shard, own) = (replica.descriptor().shard, replica.descriptor().replica);
-    let mut changes = vec![
-        removed(replica.descriptor().record()),
-        removed(replica.applied().record(shard)),
-        mark_record(shard, None),
-        Forced::removed(shard),
-    ];
+    let replica = take_out(host, shards, at);
+    let own = replica.descriptor().replica;
     // After the engine was recreated, this may be an older replica than the last one that was removed.
     let newest = registry.remove(shard, own);
     let tombstone = Tombstone {
         replica: newest,
         info: info.clone(),
     };
-    let (key, value) = tombstone.record();
-    changes.push((key, Some(value)));
+    let changes = burial(replica.descriptor(), &tombstone);
     shards.add_tombstone(tombstone);
     let batch = host.write(changes)?;
     let of = replica.descriptor();
-    let next = Next::Erase(newest, all_of(of.spaces(), &of.span));
+    let garbage = all_of(of.spaces(), &of.span);
+    host.spaces.undeleted.add(&garbage);
+    let next = Next::Erase(newest, garbage);
     host.durability.after_batch(batch, shard, next);
     shards.take_report(info);
     host.counters.replicas_removed += 1;
@@ -230,13 +229,30 @@ pub(crate) fn remove(
     Ok(())
 }
 
-/// Fails or reroutes all requests that wait for a replica which is being removed.
-fn end_all(host: &mut Host, shards: &mut Shards, at: usize) {
+/// The changes that replace a replica's records by its tombstone.
+pub(super) fn burial(of: &Descriptor, tombstone: &Tombstone) -> Vec<(Bytes, Option<Bytes>)> {
+    let (key, value) = tombstone.record();
+    vec![
+        removed(of.record()),
+        removed(Applied::default().record(of.shard)),
+        mark_record(of.shard, None),
+        Forced::removed(of.shard),
+        (key, Some(value)),
+    ]
+}
+
+/// Stops a replica, and fails or reroutes all requests that wait for it.
+pub(crate) fn take_out(host: &mut Host, shards: &mut Shards, at: usize) -> Replica {
+    drop_merge_plan(host, &mut shards[at], Outcome::NotLeader { leader: None });
     drop_split_plan(host, shards, at, Outcome::NotLeader { leader: None });
     let replica = &mut shards[at];
     replica.return_new_writes(host);
     replica.interrupt(host, replica.not_leader());
     replica.give_up_writes(host, UnknownReason::Removed);
+    let replica = shards.remove(at);
+    let dirty = shards.iter().filter(|replica| replica.is_dirty());
+    host.turn.list_anew(dirty.map(Replica::at));
+    replica
 }
 
 /// Deletes a removed replica's data and log. Called once its tombstone is durable.

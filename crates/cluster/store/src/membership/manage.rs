@@ -18,16 +18,20 @@
 //!
 //! Codes such as M1 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Answer, CommandError, Manage, Membership, Outcome, Unsplittable, encode_membership};
+use quorate_proto::{
+    Answer, CommandError, Manage, Membership, MergeStep, Op, Outcome, Unsplittable, encode_membership,
+};
 use quorate_raft::{ConfChange, ConfChangeKind, ProgressState, ReplicaId, StepError, Storage as _};
 use quorate_request::Address;
 use quorate_storage::StoreId;
 
 use super::leaders::{TRANSFER_LAG, transfer};
+use super::merge::request_merge;
 use super::split_checker::request_split;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::pending::waiters::NewWrite;
+use crate::records::descriptor::Descriptor;
 use crate::replica::apply::no_op_change;
 use crate::replica::steps::{Place, Step, can_roll_back, is_settled, next_step, wanted_by};
 use crate::shards::Shards;
@@ -74,6 +78,14 @@ pub(crate) fn manage(
             host.answer(write.waiter, Outcome::Done(answer));
             return Ok(());
         }
+        Manage::Merge { right, is_automatic } => {
+            request_merge(host, shards, at, (*right, *is_automatic), write);
+            return Ok(());
+        }
+        Manage::Split { .. } | Manage::SplitAt(_) if names_automatic_start(descriptor, request) => {
+            shards[at].take_write(host, times, Op::Merge(MergeStep::KeepStart), None, write);
+            return Ok(());
+        }
         Manage::Split { slot, ids } => {
             let border = slot.map(Address::from_slot);
             return request_split(host, shards, times, at, border.as_ref(), ids.as_ref(), write);
@@ -93,6 +105,7 @@ pub(crate) fn manage(
         Manage::Change { .. } | Manage::Abort if shards[at].is_splitting() => {
             Err(CommandError::SplitUnderWay)
         }
+        Manage::Change { .. } if shards[at].is_merging() => Err(CommandError::MergeUnderWay),
         Manage::Change { add, .. } if add.iter().any(|store| !host.is_reachable(*store)) => {
             Err(CommandError::StoreAway)
         }
@@ -107,6 +120,16 @@ pub(crate) fn manage(
             Ok(())
         }
     }
+}
+
+/// Whether a request asks for the border at which the shard begins, and that was made automatically.
+fn names_automatic_start(of: &Descriptor, request: &Manage) -> bool {
+    of.merge_state.is_start_automatic
+        && match request {
+            Manage::Split { slot: Some(slot), .. } => Address::from_slot(*slot) == *of.span.start(),
+            Manage::SplitAt(border) => border == of.span.start(),
+            _ => false,
+        }
 }
 
 /// Begins to hand the leadership to a store. Returns the reason if that is not possible.

@@ -7,13 +7,17 @@
 //! | `lifecycle` | creates and removes replicas (P4, M4) |
 //! | `split_checker` | decides whether and where to split, and proposes the split |
 //! | `split` | applies a split |
+//! | `merge` | checks a request to merge two shards, and freezes the left one (rules F) |
+//! | `assembly` | turns the frozen replicas of a decided merge into one of the new shard |
 //! | `first_region` | creates the first shard of an on-demand key space |
 //!
 //! Codes such as P4 name rules in `docs/internals/rules.md`.
 
+pub(crate) mod assembly;
 pub(crate) mod first_region;
 pub(crate) mod leaders;
 pub(crate) mod lifecycle;
 pub(crate) mod manage;
+pub(crate) mod merge;
 pub(crate) mod split;
 pub(crate) mod split_checker;

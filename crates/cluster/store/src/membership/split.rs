@@ -26,7 +26,9 @@
 
 use quorate_model_common::Space;
 use quorate_proto::ordered::KEY_BYTES_MAX;
-use quorate_proto::{Answer, Command, CommandError, Epoch, Op, Outcome, SessionTotals, Split, Unsplittable};
+use quorate_proto::{
+    Answer, Command, CommandError, Epoch, MergeState, Op, Outcome, SessionTotals, Split, Unsplittable,
+};
 use quorate_raft::{HardState, Payload, ReplicaId, Role};
 use quorate_request::Span;
 use quorate_storage::engine::{EngineError, View, WriteBatch};
@@ -42,6 +44,7 @@ use crate::replica::Replica;
 use crate::replica::apply::{DecidedWrite, version_of};
 use crate::replica::backlog::{JobOutput, Running};
 use crate::replica::consensus::{first_state, new_core};
+use crate::replica::merge::stores_of;
 use crate::replica::split::{Halves, PreparedSplit, halves};
 use crate::replica::stage::Stage;
 use crate::replica::steps::is_settled;
@@ -54,6 +57,9 @@ const CAMPAIGN_TIMEOUTS: u64 = 4;
 
 /// Checks whether this split of the shard is possible.
 pub(super) fn check(descriptor: &Descriptor, split: &Split) -> Result<(), CommandError> {
+    if descriptor.frozen().is_some() {
+        return Err(CommandError::MergeUnderWay);
+    }
     if descriptor.epoch != split.epoch || !is_settled(&descriptor.conf_state, &descriptor.membership) {
         return Err(CommandError::ShardChanged);
     }
@@ -62,17 +68,13 @@ pub(super) fn check(descriptor: &Descriptor, split: &Split) -> Result<(), Comman
     {
         return Err(CommandError::SlotNotInside);
     }
-    let stores = |places: &[(ReplicaId, StoreId)]| {
-        let mut stores: Vec<_> = places.iter().map(|(_, store)| *store).collect();
-        stores.sort_unstable();
-        stores
-    };
+
     let has_ids = split.replicas.windows(2).all(|pair| pair[0].0 < pair[1].0)
         && split
             .replicas
             .first()
             .is_some_and(|(first, _)| *first > ReplicaId(0));
-    let is_complete = stores(&split.replicas) == stores(&descriptor.membership.members);
+    let is_complete = stores_of(&split.replicas) == stores_of(&descriptor.membership.members);
     if !has_ids || !is_complete || split.child == descriptor.shard || split.child == ShardId(0) {
         return Err(CommandError::WrongIds);
     }
@@ -162,12 +164,12 @@ pub(crate) fn apply_split(
     Ok(ended)
 }
 
-/// Whether the split should initialize this store's replica of the child. The replica may already exist without any
-/// state.
+/// Whether a split or merge should initialize this store's replica of the new shard. The replica may already exist
+/// without any state.
 ///
 /// A store that has lost its engine replays old splits. The child's initial state would not restore what that replica
 /// has acknowledged since, so it is rebuilt from its peers instead (P3).
-fn is_wanted_here(registry: &Registry, child: ShardId, own: ReplicaId) -> bool {
+pub(super) fn is_wanted_here(registry: &Registry, child: ShardId, own: ReplicaId) -> bool {
     !registry.is_removed(child, own)
         && registry.orphan_term(child, own).is_none()
         && registry.replica_of(child).is_none_or(|here| here == own)
@@ -187,6 +189,10 @@ fn child_of(parent: &Descriptor, split: &Split, here: StoreId, table: Space) -> 
         },
         space: unsplittable.map_or(parent.space, |_| table),
         is_shared: unsplittable.is_none(),
+        merge_state: MergeState {
+            is_start_automatic: split.is_automatic,
+            ..MergeState::default()
+        },
         ..Descriptor::initial(
             (split.child, own.unwrap_or_default()),
             span,
@@ -352,6 +358,7 @@ mod tests {
 
     fn split(of: &Descriptor, slot: u16) -> Split {
         Split {
+            is_automatic: false,
             border: quorate_request::Address::from_slot(slot),
             child: ShardId(50),
             replicas: (1..=3).map(|n| (ReplicaId(60 + n), StoreId(n))).collect(),

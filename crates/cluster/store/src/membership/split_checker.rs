@@ -8,7 +8,7 @@
 //!
 //! Codes such as C1 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Answer, CommandError, ControlCommand, Op, Outcome, Split, SplitIds};
+use quorate_proto::{Answer, CommandError, ControlCommand, Feature, Op, Outcome, Split, SplitIds};
 use quorate_raft::ReplicaId;
 use quorate_request::Address;
 use quorate_storage::ShardId;
@@ -42,7 +42,7 @@ pub(crate) fn request_split(
     write: NewWrite,
 ) -> Result<(), StoreError> {
     let refusal = match (border, ids) {
-        (Some(border), Some(ids)) => match split_at(host, shards, at, border, ids) {
+        (Some(border), Some(ids)) => match split_at(host, shards, at, border, ids, &write.waiter) {
             // The split queues like a write to all slots (C1), and also until subscribers have acknowledged earlier
             // messages (E12).
             Ok(split)
@@ -83,6 +83,9 @@ fn can_split(shards: &Shards, at: usize, border: Option<&Address>) -> Result<(),
     if replica.is_splitting() || is_planned {
         return Err(CommandError::SplitUnderWay);
     }
+    if replica.is_merging() {
+        return Err(CommandError::MergeUnderWay);
+    }
     if !is_settled(&descriptor.conf_state, &descriptor.membership) {
         return Err(CommandError::ChangeUnderWay);
     }
@@ -100,6 +103,7 @@ fn split_at(
     at: usize,
     border: &Address,
     ids: &SplitIds,
+    waiter: &Waiter,
 ) -> Result<Split, CommandError> {
     can_split(shards, at, Some(border))?;
     let descriptor = shards[at].descriptor();
@@ -115,6 +119,7 @@ fn split_at(
         border: border.clone(),
         child: ids.child,
         replicas: sorted.into_iter().zip(stores).collect(),
+        is_automatic: matches!(waiter, Waiter::None) && host.knows(Feature::ScheduledSplits),
         epoch: descriptor.epoch,
     };
     check(descriptor, &split)?;

@@ -5,7 +5,7 @@
 //!
 //! Codes such as Y5 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Answer, ArchiveAnswer, ArchiveQuery, BackupStep, Base, LogPage};
+use quorate_proto::{Answer, ArchiveAnswer, ArchiveQuery, BackupStep, Base, CommandError, LogPage};
 use quorate_raft::{Index, SnapshotMeta, Storage as _, Term};
 
 use super::backup_views::{Opener, Place};
@@ -29,6 +29,17 @@ pub(super) fn serve(context: &Context<'_>, query: ArchiveQuery) -> Served {
                 Some(page) => ArchiveAnswer::Log(Box::new(page)).into(),
                 None => Answer::Nil,
             })
+        }
+        ArchiveQuery::EndedLog {
+            shard, index, term, ..
+        } => {
+            let logs = context.services.ended_logs.lock();
+            let page = logs.page(shard, (index, term), (PAGE_ENTRIES, PAGE_BYTES));
+            Served::answer(page.map_or(Answer::Nil, Answer::from))
+        }
+        // A base does not record that its shard is frozen, and a replay would execute the entries that follow.
+        ArchiveQuery::Base(BackupStep::Open) if context.shard.descriptor.frozen().is_some() => {
+            Served::answer(Answer::Error(CommandError::MergeUnderWay))
         }
         ArchiveQuery::Base(BackupStep::Open) => Served::answer(open_base(context)),
         ArchiveQuery::Base(step) => context.serve_view(step),

@@ -63,7 +63,7 @@ impl Model {
             return Self::Ordered;
         }
         if descriptor.span.as_unsplittable() == Some(Unsplittable::Coordinator) {
-            return Self::Coordinator(unknown_through(applied));
+            return Self::Coordinator(unknown_through(descriptor, applied));
         }
         let keys = Redis::new(descriptor, applied);
         if descriptor.shard == CONTROLLER {
@@ -398,7 +398,7 @@ impl Model {
             _ if of.span.as_unsplittable() == Some(Unsplittable::Coordinator) => {
                 *self = Self::of(of, applied)
             }
-            Some(keys) if of.span.key_space().is_none() => keys.snapshot_installed(of.space, applied),
+            Some(keys) if of.span.key_space().is_none() => keys.snapshot_installed(of, applied),
             _ => *self = Self::of(of, applied),
         }
     }

@@ -73,14 +73,23 @@ fn keys_of(space: Space, span: &Span) -> Vec<Garbage> {
     ranges.map(|range| Garbage::Keys(space, range)).collect()
 }
 
-/// The data and exactly-once sessions of a shard.
-pub(crate) fn all_of(spaces: Spaces, span: &Span) -> Vec<Garbage> {
-    let space = spaces.sessions;
-    let mut all = match span.key_space() {
+/// The data of a shard of any key space.
+pub(crate) fn data_in(spaces: Spaces, span: &Span) -> Vec<Garbage> {
+    match span.key_space() {
         None => data_of(spaces),
         Some(_) => keys_of(spaces.data, span),
-    };
-    all.extend(SESSIONS.map(|range| Garbage::Keys(space, range(space))));
+    }
+}
+
+/// All rows in a shard's session space that are not its data.
+pub(crate) fn sessions_of(space: Space) -> Vec<Garbage> {
+    SESSIONS.map(|range| Garbage::Keys(space, range(space))).into()
+}
+
+/// The data and exactly-once sessions of a shard.
+pub(crate) fn all_of(spaces: Spaces, span: &Span) -> Vec<Garbage> {
+    let mut all = data_in(spaces, span);
+    all.extend(sessions_of(spaces.sessions));
     all
 }
 
@@ -131,6 +140,22 @@ pub(crate) fn unreferenced(view: &dyn View, descriptors: &[Descriptor]) -> Resul
         }
     }
     Ok(found)
+}
+
+/// The batch that deletes all of this garbage at once.
+pub(crate) fn removals(view: &dyn View, garbage: Vec<Garbage>) -> Result<WriteBatch, EngineError> {
+    let mut changes = Vec::new();
+    for garbage in garbage {
+        match &garbage {
+            Garbage::Keys(_, (start, end)) => {
+                for pair in view.scan(start, end) {
+                    changes.push((pair?.0, None));
+                }
+            }
+            Garbage::Expiry(..) => changes.extend(garbage.next_entries(view, usize::MAX)?.0.changes),
+        }
+    }
+    Ok(WriteBatch { changes })
 }
 
 impl Garbage {

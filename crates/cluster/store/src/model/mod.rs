@@ -14,6 +14,7 @@
 //! | `backup_views` | the snapshots that backups read |
 //! | `offline` | reads a shard that no replica serves |
 //! | `archive` | the entries and bases that an archiver reads |
+//! | `ended_logs` | the last entries of merged shards, until the archiver has them |
 //! | `reading` | a read that can run on any thread |
 //! | `following` | follower reads |
 //! | `services`, `worker_io` | state that a worker's models share, and how it reaches other stores |
@@ -24,6 +25,7 @@
 //! | `rounds` | the work that the driver runs on script threads |
 //! | `measurement` | the size of a shard, and where its bytes lie |
 //! | `extent` | the part of a shard that a request uses |
+//! | `merge` | joining the rows of two shards |
 //! | `unsplittables` | moving a Redis database to a dedicated shard |
 
 mod archive;
@@ -32,10 +34,12 @@ mod context;
 mod controller;
 pub(crate) mod coordinator;
 mod dispatch;
+mod ended_logs;
 mod extent;
 mod following;
 pub(crate) mod garbage;
 mod measurement;
+pub(crate) mod merge;
 mod notes;
 pub(crate) mod offline;
 pub(crate) mod one_shard;
@@ -53,6 +57,7 @@ mod worker_io;
 
 pub(crate) use context::{Applying, Context, ShardState, Tick};
 pub(crate) use dispatch::{Model, Written, bound_memory};
+pub(crate) use ended_logs::EndedLog;
 pub(crate) use extent::Extent;
 pub(crate) use following::{reading_as_follower, serve_as_follower, suits_follower};
 pub(crate) use measurement::Measurement;

@@ -5,7 +5,7 @@
 
 use quorate_model_redis::KeyCounts;
 use quorate_model_redis::watches::{self, Before, Hidden};
-use quorate_proto::{Decide, EntryMark, Feature, Publication};
+use quorate_proto::{Decide, EntryMark, Epoch, Feature, MergeState, Publication};
 use quorate_raft::Term;
 use quorate_storage::engine::{EngineError, View};
 
@@ -29,6 +29,8 @@ pub(crate) enum Note {
     Counted(Term, KeyCounts),
     /// All that an entry has published.
     Published(EntryMark, Vec<Publication>),
+    /// The shard's epoch and state of merges after a step of a merge.
+    Merge(Box<(Epoch, MergeState)>),
 }
 
 /// The rows that must be read from the state before a run of entries, to check watches. Any thread can read them.

@@ -117,7 +117,9 @@ pub(crate) fn address_of_body(body: &ForwardBody) -> Option<Address> {
 #[inline]
 pub(crate) fn named_store(body: &ForwardBody) -> Option<StoreId> {
     match body {
-        ForwardBody::Read(Query::Archive(ArchiveQuery::LogAt { store, .. })) => Some(*store),
+        ForwardBody::Read(Query::Archive(
+            ArchiveQuery::LogAt { store, .. } | ArchiveQuery::EndedLog { store, .. },
+        )) => Some(*store),
         _ => None,
     }
 }
@@ -210,6 +212,7 @@ pub(crate) fn feature_of(body: &ForwardBody) -> Option<Feature> {
         ForwardBody::Read(query) => query.feature(),
         ForwardBody::Manage(Manage::SplitAt(_)) => Some(Feature::OrderedKeys),
         ForwardBody::Manage(Manage::SplitByLoad) => Some(Feature::ScheduledSplits),
+        ForwardBody::Manage(Manage::Merge { .. }) => Some(Feature::Merges),
         ForwardBody::Manage(_) => None,
     }
 }
@@ -228,7 +231,7 @@ pub(crate) fn frees_space(op: &Op) -> bool {
         | Op::ExpireSessions { .. }
         | Op::ForgetSessions { .. }
         | Op::ForgetSessionsAt(_)
-        | Op::Split(_)
+        | Op::Split(_) | Op::Merge(_)
         | Op::CountKeys
         | Op::Noop
         // Small, and without it a write that was sent twice could not be told why it is refused.

@@ -8,6 +8,7 @@ use quorate_storage::engine::{Engine, EngineError};
 use quorate_storage::{ClusterId, Identity};
 
 use super::backup_views::BackupViews;
+use super::ended_logs::EndedLogs;
 use super::redis::code_cache::CodeCache;
 use super::redis::listings::Listings;
 use super::redis::long_replies::LongReplies;
@@ -27,6 +28,8 @@ pub(crate) struct Services {
     pub(super) listings: Listings,
     /// Shared by all workers, because a backup's next request may reach any worker of the node.
     pub(super) backup_views: Shared<BackupViews>,
+    /// Shared by all workers, because the archiver asks through a shard that still exists.
+    pub(crate) ended_logs: Shared<EndedLogs>,
 }
 
 impl Services {
@@ -47,6 +50,7 @@ impl Services {
             long_replies: LongReplies::new(first_id.wrapping_add((worker as u64) << 48)),
             listings: Listings::new(),
             code_cache: first.map(|first| first.code_cache.clone()).unwrap_or_default(),
+            ended_logs: first.map(|first| first.ended_logs.clone()).unwrap_or_default(),
             backup_views: match first {
                 Some(first) => first.backup_views.clone(),
                 None => Shared::new(BackupViews::new(identity.store, first_id)),

@@ -54,6 +54,8 @@ pub(crate) enum Wake {
     Replica(ShardId),
     /// The shard's leader can propose the sweeps that the job has found.
     Sweeps(ShardId),
+    /// The first state of a merged shard can be written.
+    Merges,
 }
 
 /// Puts a result where its [`Awaited`] finds it.

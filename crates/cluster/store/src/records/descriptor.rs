@@ -9,8 +9,8 @@
 use bytes::{Buf, BufMut, Bytes};
 use quorate_model_common::{Space, Spaces};
 use quorate_proto::{
-    Epoch, Membership, decode_conf_state, decode_membership, decode_span, encode_conf_state,
-    encode_membership, encode_span,
+    Epoch, Frozen, Membership, MergeState, ShardInfo, decode_conf_state, decode_membership,
+    decode_merge_state, decode_span, encode_conf_state, encode_membership, encode_merge_state, encode_span,
 };
 use quorate_raft::{ConfState, Index, ReplicaId, Term};
 use quorate_request::{Address, DATABASES_SLOT, Span, Unsplittable, UnsplittableSet};
@@ -38,6 +38,8 @@ const FLAG_NEW: u8 = 2;
 /// The span is a key range. It follows the flags with a length prefix, and the slot fields are unused.
 const FLAG_ORDERED: u8 = 4;
 const FLAG_GIVEN: u8 = 8;
+/// The state of merges follows the span, with a length prefix.
+const FLAG_MERGE_STATE: u8 = 16;
 
 /// A shard's range, members and storage location, as of the last entry that this store's replica has applied.
 #[derive(Clone, PartialEq, Debug)]
@@ -48,7 +50,7 @@ pub struct Descriptor {
     pub replica: ReplicaId,
     /// The range of slots or keys. Empty for shard 0, and before the first snapshot.
     pub span: Span,
-    /// Raised by membership changes and splits.
+    /// Raised by membership changes, splits and merges.
     pub epoch: Epoch,
     /// The Raft configuration in effect.
     pub conf_state: ConfState,
@@ -67,6 +69,8 @@ pub struct Descriptor {
     /// The unsplittable key spaces that have moved from this shard to dedicated ones. Mirrors a row of the shard's
     /// data.
     pub given_away: UnsplittableSet,
+    /// Whether the shard may be merged, comes from a merge, or is frozen for one.
+    pub merge_state: MergeState,
 }
 
 /// The position up to which a replica has applied entries. It is written in the batch with the data.
@@ -118,6 +122,7 @@ impl Descriptor {
             is_shared: false,
             is_new: true,
             given_away: UnsplittableSet::NONE,
+            merge_state: MergeState::default(),
         }
     }
 
@@ -160,6 +165,26 @@ impl Descriptor {
         self.has(&Address::from_slot(slot))
     }
 
+    /// The merge for which the shard is frozen, if any (F1).
+    #[inline]
+    #[must_use]
+    pub fn frozen(&self) -> Option<&Frozen> {
+        self.merge_state.frozen.as_deref()
+    }
+
+    /// The report that a merge has ended this shard.
+    pub(crate) fn ended(&self) -> ShardInfo {
+        ShardInfo {
+            shard: self.shard,
+            span: self.span.clone(),
+            epoch: self.epoch,
+            membership: Membership::default(),
+            leader: None,
+            term: Term(0),
+            session_ms: 0,
+        }
+    }
+
     /// The store that holds `replica`.
     #[must_use]
     pub fn store_of(&self, replica: ReplicaId) -> Option<StoreId> {
@@ -186,11 +211,13 @@ impl Descriptor {
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
         let has_given = self.given_away != UnsplittableSet::NONE;
         let is_ordered = self.span.key_space().is_some();
+        let has_merge_state = self.merge_state != MergeState::default();
         out.push(
             flag(self.is_shared, FLAG_SHARED)
                 | flag(self.is_new, FLAG_NEW)
                 | flag(is_ordered, FLAG_ORDERED)
-                | flag(has_given, FLAG_GIVEN),
+                | flag(has_given, FLAG_GIVEN)
+                | flag(has_merge_state, FLAG_MERGE_STATE),
         );
         if has_given {
             out.put_u16_le(self.given_away.0);
@@ -200,6 +227,12 @@ impl Descriptor {
             encode_span(&mut span, &self.span);
             out.put_u32_le(span.len() as u32);
             out.extend_from_slice(&span);
+        }
+        if has_merge_state {
+            let mut state = Vec::new();
+            encode_merge_state(&mut state, &self.merge_state);
+            out.put_u32_le(state.len() as u32);
+            out.extend_from_slice(&state);
         }
         let mut membership = Vec::new();
         encode_membership(&mut membership, &self.membership);
@@ -223,7 +256,7 @@ impl Descriptor {
         let space = Space(from.get_u32_le());
         let sessions = Space(from.get_u32_le());
         let flags = from.get_u8();
-        if flags & !(FLAG_SHARED | FLAG_NEW | FLAG_ORDERED | FLAG_GIVEN) != 0 {
+        if flags & !(FLAG_SHARED | FLAG_NEW | FLAG_ORDERED | FLAG_GIVEN | FLAG_MERGE_STATE) != 0 {
             return Err(bad());
         }
         let given_away = match flags & FLAG_GIVEN {
@@ -239,6 +272,10 @@ impl Descriptor {
         if flags & FLAG_ORDERED != 0 {
             span = decode_span(&part()?).map_err(|_| bad())?;
         }
+        let merge_state = match flags & FLAG_MERGE_STATE {
+            0 => MergeState::default(),
+            _ => decode_merge_state(&part()?).map_err(|_| bad())?,
+        };
         let membership = decode_membership(&part()?).map_err(|_| bad())?;
         let conf_state = decode_conf_state(&from).map_err(|_| bad())?;
         Ok(Self {
@@ -253,7 +290,13 @@ impl Descriptor {
             is_shared: flags & FLAG_SHARED != 0,
             is_new: flags & FLAG_NEW != 0,
             given_away,
+            merge_state,
         })
+    }
+
+    pub(crate) fn load(view: &dyn View, shard: ShardId) -> Result<Option<Self>, EngineError> {
+        let value = view.get(&key_of(DESCRIPTOR_PREFIX, shard.0))?;
+        value.map(|value| Self::decode(shard, value)).transpose()
     }
 
     /// Loads the descriptors of all shards, in order of their ids.

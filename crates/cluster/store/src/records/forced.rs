@@ -2,7 +2,7 @@
 //! lost its majority. `repair/recovery.rs` describes the procedure.
 
 use bytes::{Buf, BufMut, Bytes};
-use quorate_proto::{RUNS_MAX, Recovery};
+use quorate_proto::{MergeState, RUNS_MAX, Recovery};
 use quorate_raft::{ConfState, HardState, Index, Term};
 use quorate_storage::engine::{EngineError, View};
 use quorate_storage::{ShardId, StoreId};
@@ -74,6 +74,11 @@ pub(crate) fn sole_member(before: &Descriptor, own: StoreId, recovery: &Recovery
         epoch: recovery.epoch,
         span: before.span.ending_at(recovery.span.end()),
         is_shared: before.is_shared || recovery.span.end() < before.span.end(),
+        // The other replicas will never be ready for the merge.
+        merge_state: MergeState {
+            frozen: None,
+            ..before.merge_state.clone()
+        },
         ..before.clone()
     }
 }

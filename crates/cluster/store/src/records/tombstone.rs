@@ -24,7 +24,7 @@ const FORMAT: u8 = 1;
 pub(crate) struct Tombstone {
     /// This replica was removed, and so were all with lower ids.
     pub(crate) replica: ReplicaId,
-    /// The shard at the time of the removal. The replica is no longer a member there.
+    /// The shard at the time of the removal. The replica is no longer a member there. After a merge nobody is.
     pub(crate) info: ShardInfo,
 }
 

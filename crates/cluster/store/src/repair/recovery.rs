@@ -26,6 +26,7 @@ use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
 use crate::io::HEARTBEAT_EVERY_TICKS;
+use crate::model::garbage::data_in;
 use crate::model::rsm::CONTROLLER;
 use crate::model::unsplittables::{self, GivenUp};
 use crate::records::descriptor::{Applied, Descriptor, FIRST};
@@ -239,6 +240,11 @@ fn force(
     let Some((_, given_up)) = found.filter(|(read_for, _)| *read_for == basis) else {
         return Ok(());
     };
+    let registry = host.registry().clone();
+    let mut registry = registry.lock();
+    if registry.is_merging(recovery.shard) {
+        return Ok(());
+    }
     let forced = Forced {
         term: recovery.term.max(replica.raft.term()),
         through: replica.raft.last_index(),
@@ -254,9 +260,18 @@ fn force(
         replica.raft.commit()
     );
     let changes = forcing_batch(&mut descriptor, forced, given_up);
+    // A merge may later give the shard the rest of its span back, and must not find these rows there (F4).
+    let before = replica.descriptor();
+    let trimmed = Descriptor {
+        span: before.span.starting_at(descriptor.span.end()),
+        ..descriptor.clone()
+    };
     replica.become_only_member(descriptor, forced);
     let batch = host.engine.write(changes)?;
-    host.registry().lock().written(replica.descriptor());
+    registry.written(replica.descriptor());
+    if !trimmed.span.is_empty() {
+        host.drop_data(batch, recovery.shard, data_in(trimmed.spaces(), &trimmed.span));
+    }
     host.durability
         .after_batch(batch, recovery.shard, Next::LeadAlone(recovery.replica));
     shards.refresh();

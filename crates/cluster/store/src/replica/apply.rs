@@ -70,6 +70,8 @@ pub(crate) struct Batch {
     pub(crate) ended: Vec<DecidedWrite>,
     /// The indexes of the replicas whose membership has changed.
     pub(crate) new_members: Vec<usize>,
+    /// The indexes of the replicas that have applied a step of a merge, and whether that was a rollback.
+    pub(crate) merge_steps: Vec<(usize, bool)>,
     /// Bytes that long answers may still take in this turn (event-loop iteration).
     room_bytes: u64,
     /// An empty vector, kept so that runs can reuse its allocation.
@@ -87,6 +89,7 @@ impl Batch {
             decided: Vec::new(),
             ended: Vec::new(),
             new_members: Vec::new(),
+            merge_steps: Vec::new(),
             room_bytes,
             results: Vec::new(),
         }
@@ -183,8 +186,8 @@ impl Replica {
         if has_flushed {
             (self.descriptor.space, self.descriptor.is_shared) = (run.space, false);
             batch.dropped.append(&mut run.dropped);
-            batch.put(self.descriptor.record());
         }
+        let mut is_changed = has_flushed;
         if !run.notes.is_empty() {
             batch.outbox.proposed_in = self
                 .writes
@@ -203,8 +206,16 @@ impl Replica {
                 batch.decided.push(*decide);
                 continue;
             }
+            if let Note::Merge(state) = note {
+                batch.merge_steps.push((self.at, self.adopt_merge_step(*state)));
+                is_changed = true;
+                continue;
+            }
             let (model, shard) = self.lend();
             model.take_note(&mut batch.outbox, &shard, note);
+        }
+        if is_changed {
+            batch.put(self.descriptor.record());
         }
         if is_tracked || self.has_writes() {
             batch.ended.reserve(run.results.len());
@@ -247,7 +258,7 @@ pub(super) fn apply_change(
     let shard = descriptor.shard;
     let mut change = Cow::Borrowed(change);
     let mut answer = Answer::Ok;
-    if is_obsolete {
+    if is_obsolete || descriptor.frozen().is_some() {
         change = Cow::Owned(no_op_change());
         answer = Answer::Error(CommandError::ShardChanged);
     } else if !change.context.is_empty() {

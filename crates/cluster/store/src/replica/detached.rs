@@ -16,7 +16,7 @@ use super::split::{Halves, narrow};
 use crate::error::StoreError;
 use crate::host::spaces::FreshSpaces;
 use crate::io::StoreOptions;
-use crate::model::{Applying, Model};
+use crate::model::{Applying, Model, Note};
 use crate::records::descriptor::{Applied, Descriptor};
 
 /// A run starts no further entry after this many rows, which bounds the memory of its batch.
@@ -68,6 +68,11 @@ impl Detached {
             });
         };
         self.applied = executed.applied;
+        for note in executed.notes {
+            if let Note::Merge(state) = note {
+                (self.descriptor.epoch, self.descriptor.merge_state) = *state;
+            }
+        }
         if std::mem::replace(&mut self.sessions, executed.sessions) != executed.sessions {
             let (key, value) = sessions::totals_record(self.descriptor.sessions, &self.sessions);
             batch.changes.push((key, Some(value)));

@@ -235,6 +235,10 @@ impl Run<'_> {
     pub(super) fn command(&mut self, entry: (Index, Term), command: Command) -> Result<(), EngineError> {
         // T1: the shard's time never goes back, even if a leader did not know the newest stamp.
         self.applied.stamp_ms = self.applied.stamp_ms.max(command.stamp_ms);
+        if self.descriptor.frozen().is_some() && !matches!(command.op, Op::Merge(_)) {
+            self.skip_frozen(entry, command.op);
+            return Ok(());
+        }
         // If the address is gone, the leader proposed the entry before it had applied a split.
         if let Some(address) = model::moved_address_of_op(&self.descriptor, &command.op) {
             // The outcome is replaced when the write is answered.
@@ -266,6 +270,19 @@ impl Run<'_> {
             });
         }
         Ok(())
+    }
+
+    /// F1: a command that follows a freeze does not run. A client's write is routed again, as if its address had moved.
+    #[cold]
+    fn skip_frozen(&mut self, entry: (Index, Term), op: Op) {
+        let is_on_keys = model::is_on_keys(&op) || matches!(op, Op::Sets { .. });
+        let address =
+            model::address_of_op(&op).or_else(|| is_on_keys.then(|| self.descriptor.span.start().clone()));
+        self.end_unchanged(
+            entry,
+            Outcome::Busy,
+            address.map(|address| Box::new((address, op))),
+        );
     }
 
     /// Executes a command at most once: a write that its session has already recorded gets the recorded outcome (S4).
@@ -314,6 +331,7 @@ impl Run<'_> {
         let txn = &mut self.state.txn;
         match &command.op {
             Op::Flush => self.flush(),
+            Op::Merge(step) => return self.merge_step(step),
             Op::Prepare(prepare) => {
                 return prepared::put(txn, &self.descriptor, &self.sessions, self.applied, prepare);
             }

@@ -47,6 +47,7 @@ impl Replica {
             && !self.is_being_rebuilt()
             && self.outage.is_none()
             && self.reconfiguration.plan().is_none()
+            && !self.is_merging()
             && is_settled(&descriptor.conf_state, &descriptor.membership)
     }
 

@@ -17,6 +17,7 @@
 //! | `persist` | appends to the Raft log, and tracks what log compaction may remove |
 //! | `backlog` | committed entries that are not applied yet |
 //! | `execute`, `execute_each`, `split` | compute the rows that entries and splits write, on any thread |
+//! | `merge` | applies the steps of a merge, and computes the merged shard's first state (rules F) |
 //! | `apply_job`, `fetched` | execute entries in background jobs (rules A) |
 //! | `apply` | updates the replica with the result, and decides the outcome of writes |
 //! | `detached` | applies entries to a state that belongs to no Raft group |
@@ -49,6 +50,7 @@ pub(crate) mod lease;
 pub(crate) mod load;
 mod load_sample;
 pub(crate) mod members;
+pub(crate) mod merge;
 mod new_entries;
 mod persist;
 pub(crate) mod reads;
@@ -85,6 +87,7 @@ use crate::replica::backlog::Backlog;
 use crate::replica::lag::Lag;
 use crate::replica::lease::Lease;
 use crate::replica::load::ShardLoad;
+use crate::replica::merge::MergePlan;
 use crate::replica::new_entries::NewEntries;
 use crate::replica::reconfiguration::Reconfiguration;
 use crate::replica::size::Size;
@@ -190,6 +193,8 @@ pub(crate) struct Replica {
     writes: Writes,
     log: LogDurability,
     pub(crate) reconfiguration: Reconfiguration,
+    /// The merge that this leader is driving, and the term in which it does.
+    merge_plan: Option<(Term, MergePlan)>,
     pub(crate) size: Size,
     pub(crate) load: ShardLoad,
     recovery: RecoveryState,
@@ -238,6 +243,7 @@ impl Replica {
             addresses: BTreeMap::new(),
 
             reconfiguration: Reconfiguration::default(),
+            merge_plan: None,
             size: Size::default(),
             load: ShardLoad::default(),
             recovery: RecoveryState::default(),
@@ -291,6 +297,7 @@ impl Replica {
             is_shared: false,
             is_new: false,
             given_away,
+            merge_state: header.merge_state,
         };
         self.sessions = sessions;
         assert!(
@@ -335,6 +342,13 @@ impl Replica {
     /// Whether the replica may take requests as the leader.
     pub(crate) fn serves(&self) -> bool {
         self.is_leader() && !self.is_being_rebuilt()
+    }
+
+    /// Whether new requests go to this replica. Those for a shard that changes its leader, or is frozen for a merge (F1),
+    /// wait at their own nodes.
+    #[inline]
+    pub(crate) fn takes_requests(&self) -> bool {
+        self.serves() && self.raft.transferring_to().is_none() && self.descriptor.frozen().is_none()
     }
 
     /// Whether the replica takes part in Raft (P3, P4).

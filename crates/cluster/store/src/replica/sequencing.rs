@@ -135,7 +135,7 @@ impl Replica {
         number: u64,
         steady_ms: u64,
     ) -> Result<(), EngineError> {
-        if !self.serves() || self.raft.transferring_to().is_some() {
+        if !self.takes_requests() {
             return Ok(());
         }
         let tick = Tick {
@@ -154,7 +154,7 @@ impl Replica {
     /// Proposes the sweeps that are not to wait for the next tick, if this replica leads (T8).
     #[cold]
     pub(crate) fn continue_sweeps(&mut self, host: &mut Host, times: Times) -> Result<(), EngineError> {
-        if !self.serves() || self.raft.transferring_to().is_some() {
+        if !self.takes_requests() {
             return Ok(());
         }
         let version = host.version.in_force();

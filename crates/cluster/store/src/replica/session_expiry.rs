@@ -45,11 +45,7 @@ impl Replica {
         now_ms: u64,
     ) -> Result<(), StoreError> {
         let totals = &self.sessions;
-        if totals.sessions == 0
-            || !self.serves()
-            || self.session_expiry.unapplied > 0
-            || self.raft.transferring_to().is_some()
-        {
+        if totals.sessions == 0 || !self.takes_requests() || self.session_expiry.unapplied > 0 {
             return Ok(());
         }
         let space = self.descriptor.sessions;

@@ -176,6 +176,7 @@ pub(crate) fn wanted_by(
         Manage::Abort if can_roll_back(conf, membership) => return Ok(membership.before.clone()),
         Manage::Abort
         | Manage::Transfer { .. }
+        | Manage::Merge { .. }
         | Manage::Split { .. }
         | Manage::SplitAt(_)
         | Manage::SplitByLoad => {

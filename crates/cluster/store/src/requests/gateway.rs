@@ -247,7 +247,7 @@ impl Requests {
     /// The store that leads the shard of a replica here, if it can take requests now.
     fn place_of_leader(&self, host: &Host, shards: &Shards, at: usize, ticket: &Ticket) -> Option<StoreId> {
         let (replica, own) = (&shards[at], host.id());
-        if replica.serves() && replica.raft.transferring_to().is_none() {
+        if replica.takes_requests() {
             return Some(own);
         }
         let known = if replica.serves() {

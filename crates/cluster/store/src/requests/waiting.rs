@@ -72,6 +72,7 @@ impl Requests {
     /// Why a request was not sent, or a read not answered, in time.
     pub(super) fn timeout_refusal(&self, host: &Host, shards: &Shards, routed: &Routed) -> Refusal {
         match shards.shard_of(&routed.request) {
+            None if has_ended(shards, routed) => Refusal::ShardSplit,
             None => Refusal::NoShard,
             Some(shard) if shards.is_in_store(shard) && shards.outage_of(shard).is_none() => Refusal::Behind,
             Some(shard) => shards.why_no_leader(host, shard),
@@ -87,6 +88,7 @@ impl Requests {
             let is_late = |routed: &Routed| {
                 host.deadlines.is_late(routed.deadline_us, times.mono_us)
                     || host.is_stopping() && routed.request.id.is_own()
+                    || has_ended(shards, routed)
                     || self.has_waited_too_long(host, times, outage, routed)
             };
             let late: BTreeSet<u64> = self
@@ -173,4 +175,9 @@ impl Requests {
             }),
         }
     }
+}
+
+/// Whether a request names a shard that a merge has ended.
+fn has_ended(shards: &Shards, routed: &Routed) -> bool {
+    matches!(routed.request.target, Target::Shard(shard) if shards.has_ended(shard))
 }

@@ -24,6 +24,7 @@ use quorate_storage::{ShardId, StoreId};
 use crate::api::{ClientRequest, Target};
 use crate::model;
 use crate::outage::Outage;
+use crate::records::descriptor::Descriptor;
 use crate::records::tombstone::Tombstone;
 use crate::replica::Replica;
 use crate::shards::router::{Place, Router};
@@ -109,6 +110,39 @@ impl Shards {
     /// Whether this worker or another has a replica of the shard.
     pub(crate) fn is_in_store(&self, shard: ShardId) -> bool {
         self.find(shard).is_some() || self.neighbor(shard).is_some()
+    }
+
+    /// The descriptor of this store's replica of a shard. That of another worker may be outdated.
+    pub(crate) fn descriptor_of(&self, shard: ShardId) -> Option<&Descriptor> {
+        let neighbor = || self.neighbor(shard).map(|neighbor| &neighbor.descriptor);
+        self.get(shard).map(Replica::descriptor).or_else(neighbor)
+    }
+
+    /// The highest version that a shard is known to have had.
+    pub(crate) fn version_of(&self, shard: ShardId) -> u64 {
+        let here = self.descriptor_of(shard).map(|of| of.epoch.version);
+        let reported = self.reported(shard).map(|info| info.epoch.version);
+        here.max(reported).max(self.router.ended(shard)).unwrap_or(0)
+    }
+
+    /// Whether a merge has ended a shard, and this worker has no replica of it any more.
+    pub(crate) fn has_ended(&self, shard: ShardId) -> bool {
+        self.router.ended(shard).is_some() && self.find(shard).is_none()
+    }
+
+    /// The replicas whose shards were merged, each with the report that proves it.
+    pub(crate) fn replaced(&self) -> impl Iterator<Item = (&Descriptor, &ShardInfo)> {
+        self.router
+            .replaced()
+            .map(|(at, successor)| (self[at].descriptor(), successor))
+    }
+
+    /// The shard that has an address, if that is known.
+    pub(crate) fn shard_with(&self, address: &Address) -> Option<ShardId> {
+        Some(match self.router.place_at(address)? {
+            Place::Here(at) => self[at].descriptor().shard,
+            Place::Elsewhere(shard) => shard,
+        })
     }
 
     /// The outage of a shard, if a replica of this store knows of one.

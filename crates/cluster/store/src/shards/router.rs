@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_proto::ShardInfo;
+use quorate_proto::{ShardInfo, replaces};
 use quorate_request::{Address, OnDemand, SLOTS, Span};
 use quorate_storage::{ShardId, StoreId};
 
@@ -22,6 +22,7 @@ pub(crate) enum Place {
 /// A shard's span as of one epoch version.
 #[derive(Clone, Debug)]
 struct Claim {
+    shard: ShardId,
     version: u64,
     span: Span,
     place: Place,
@@ -29,8 +30,8 @@ struct Claim {
 
 /// A routing table built from this worker's replicas and the reports of other stores.
 ///
-/// Either source may be outdated. Every split raises the epoch version of both shards, so if two shards claim a slot,
-/// the one with the higher version has it.
+/// Either source may be outdated. Every split and merge gives its shards a higher epoch version, so if two shards claim
+/// a slot, the one with the higher version has it.
 #[derive(Debug, Default)]
 pub(crate) struct Router {
     /// The place of every slot, so that routing a request is one lookup.
@@ -42,20 +43,30 @@ pub(crate) struct Router {
     has_dedicated_databases: bool,
     here: Vec<Claim>,
     by_shard: BTreeMap<ShardId, usize>,
+    shard_by_index: Vec<ShardId>,
     /// Reports from other stores (see `shard_map`) about shards that have no replica here, or a lagging one.
     reported: BTreeMap<ShardId, ShardInfo>,
+    /// The shards that merges have ended, each with its last known version. Only a forced recovery can make a higher one.
+    ended: BTreeMap<ShardId, u64>,
+    /// The replicas here whose shards have ended, by their indexes, each with the reported shard that replaces it.
+    replaced: Vec<(usize, ShardId)>,
 }
 
 impl Router {
     /// Brings the table up to date after replicas were added or removed, or got another range.
     pub(crate) fn rebuild(&mut self, replicas: &[Replica]) {
         self.by_shard.clear();
+        self.shard_by_index = replicas
+            .iter()
+            .map(|replica| replica.descriptor().shard)
+            .collect();
         self.here.clear();
         for (at, replica) in replicas.iter().enumerate() {
             let descriptor = replica.descriptor();
             self.by_shard.insert(descriptor.shard, at);
             if !descriptor.span.is_empty() {
                 self.here.push(Claim {
+                    shard: descriptor.shard,
                     version: descriptor.epoch.version,
                     span: descriptor.span.clone(),
                     place: Place::Here(at),
@@ -73,7 +84,40 @@ impl Router {
         self.fill();
     }
 
+    /// Fills the table, and drops the reports of shards that were merged.
     fn fill(&mut self) {
+        let claims = self.fill_once();
+        let versions: BTreeMap<_, _> = claims.iter().map(|claim| (claim.shard, claim)).collect();
+        let successor = |shard: ShardId, span: &Span, version: u64| {
+            let new = match self.place_at(span.start())? {
+                Place::Here(at) => self.shard_by_index[at],
+                Place::Elsewhere(shard) => shard,
+            };
+            let claim = versions.get(&new)?;
+            (claim.version > version && replaces((new, &claim.span), (shard, span))).then_some(new)
+        };
+        let replaced = self.here.iter().filter_map(|own| {
+            Some((
+                self.by_shard[&own.shard],
+                successor(own.shard, &own.span, own.version)?,
+            ))
+        });
+        let replaced = replaced.collect();
+        let has_ended = |info: &&ShardInfo| successor(info.shard, &info.span, info.epoch.version).is_some();
+        let ended = self.reported.values().filter(has_ended);
+        let ended: Vec<_> = ended.map(|info| (info.shard, info.epoch.version)).collect();
+        self.replaced = replaced;
+        if !ended.is_empty() {
+            for (shard, version) in ended {
+                self.reported.remove(&shard);
+                self.ended.insert(shard, version);
+            }
+            self.fill();
+        }
+    }
+
+    /// Fills the table from the replicas and the reports. Returns their claims, oldest first.
+    fn fill_once(&mut self) -> Vec<Claim> {
         // A report that is older than the local replica's state would claim slots that the shard has since lost.
         let is_newer = |info: &&ShardInfo| match self.by_shard.get(&info.shard) {
             None => true,
@@ -83,6 +127,7 @@ impl Router {
             }
         };
         let told = self.reported.values().filter(is_newer).map(|info| Claim {
+            shard: info.shard,
             version: info.epoch.version,
             span: info.span.clone(),
             // A replica that has not applied a split still knows the shard's leader.
@@ -99,7 +144,7 @@ impl Router {
         self.edges.clear();
         self.by_key.clear();
         self.has_dedicated_databases = claims.iter().any(|claim| claim.span.database().is_some());
-        for claim in claims {
+        for claim in &claims {
             if OnDemand::of(&claim.span).is_some() {
                 self.assign(&claim.span, claim.place);
             } else if !claim.span.is_empty() {
@@ -111,6 +156,7 @@ impl Router {
         self.edges.sort_unstable();
         let place = |edge: &mut u16| self.by_slot.get(usize::from(*edge)).copied().flatten();
         self.edges.dedup_by_key(place);
+        claims
     }
 
     /// Assigns a span of keys to a place, overriding earlier assignments.
@@ -195,11 +241,39 @@ impl Router {
         self.reported.get(&shard)
     }
 
+    /// The last known version of a shard, if a merge has ended it.
+    pub(crate) fn ended(&self, shard: ShardId) -> Option<u64> {
+        self.ended.get(&shard).copied()
+    }
+
+    /// The indexes of the replicas whose shards were merged, each with the report that proves it.
+    pub(crate) fn replaced(&self) -> impl Iterator<Item = (usize, &ShardInfo)> {
+        self.replaced
+            .iter()
+            .filter_map(|(at, successor)| Some((*at, self.reported.get(successor)?)))
+    }
+
     /// Records reports about shards, unless newer ones are known. Returns whether anything changed.
     pub(crate) fn take_reports(&mut self, reports: impl IntoIterator<Item = ShardInfo>) -> bool {
         let age = |info: &ShardInfo| (info.epoch.version, info.epoch.conf_ver, info.term);
         let (mut is_news, mut is_moved) = (false, false);
         for info in reports {
+            let (shard, version) = (info.shard, info.epoch.version);
+            if self.ended.get(&shard).is_some_and(|last| version <= *last) {
+                continue;
+            }
+            if info.has_ended() {
+                if self
+                    .reported
+                    .get(&shard)
+                    .is_none_or(|known| known.epoch.version <= version)
+                {
+                    is_moved |= self.reported.remove(&shard).is_some();
+                    self.ended.insert(shard, version);
+                }
+                continue;
+            }
+            self.ended.remove(&shard);
             match self.reported.get(&info.shard) {
                 Some(known) if age(known) > age(&info) => {}
                 Some(known) if age(known) == age(&info) && info.leader.is_none() => {}
@@ -254,7 +328,9 @@ mod tests {
     /// A router with a replica of shard 1 here, which has the slots below 50 as of version 2.
     fn router() -> Router {
         Router {
+            shard_by_index: vec![ShardId(1)],
             here: vec![Claim {
+                shard: ShardId(1),
                 version: 2,
                 span: Span::from_slots(0..50),
                 place: Place::Here(0),

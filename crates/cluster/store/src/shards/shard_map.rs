@@ -10,7 +10,7 @@
 //!
 //! Codes such as M4 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Membership, PeerMessage, ShardInfo};
+use quorate_proto::{Membership, PeerMessage, ShardInfo, replaces};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::host::Host;
@@ -29,7 +29,15 @@ impl Shards {
     pub(crate) fn tell(&self, host: &mut Host, to: StoreId, shard: ShardId) {
         let here = self.get(shard).and_then(|replica| replica.info());
         let left = || self.tombstone(shard).map(|left| left.info.clone());
-        if let Some(info) = here.or_else(left) {
+        let Some(info) = here.or_else(left) else { return };
+        // A replica of a merged shard ends only when it learns what replaces it (F3).
+        let successor = self
+            .shard_with(info.span.start())
+            .filter(|other| *other != shard && !info.span.is_empty());
+        let own = successor.and_then(|other| self.get(other)?.info());
+        let successor = own.or_else(|| self.reported(successor?).cloned());
+        let successor = successor.filter(|new| replaces((new.shard, &new.span), (shard, &info.span)));
+        for info in successor.into_iter().chain([info]) {
             host.send((to, PeerMessage::ShardInfo(info)));
         }
     }
@@ -91,6 +99,14 @@ impl Shards {
             }
             return is_news && has_leader;
         };
+        if info.has_ended() {
+            // An empty replica has no span by which it could tell what replaces it.
+            if !self[at].is_initialized() {
+                host.actions.remove_replica(shard, info.clone());
+            }
+            self.take_report(info);
+            return false;
+        }
         let replica = &mut self[at];
         let Membership { members, wanted, .. } = &info.membership;
         replica.note_addresses(members.iter().chain(wanted).copied());

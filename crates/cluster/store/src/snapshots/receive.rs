@@ -12,8 +12,8 @@
 use bytes::Bytes;
 use quorate_model_common::{Space, sessions};
 use quorate_proto::{
-    CLUSTER_VERSION_MIN, Feature, OnDemand, Outcome, PeerMessage, SnapshotAck, SnapshotChunk, UnknownReason,
-    decode_pairs,
+    CLUSTER_VERSION_MIN, Feature, MergeState, OnDemand, Outcome, PeerMessage, SnapshotAck, SnapshotChunk,
+    UnknownReason, decode_pairs,
 };
 use quorate_raft::{AppendWork, Message, MessageBody, Snapshot};
 use quorate_request::Span;
@@ -186,7 +186,12 @@ impl Snapshots {
             .iter()
             .filter_map(|(key, value)| model::feature_of_pair(key, value));
         let of_span = OnDemand::of(&chunk.header.span).map(Feature::of_key_space);
-        let newest = features.chain(of_span).map(|feature| feature.since()).max();
+        let of_state = (chunk.header.merge_state != MergeState::default()).then_some(Feature::Merges);
+        let newest = features
+            .chain(of_span)
+            .chain(of_state)
+            .map(|feature| feature.since())
+            .max();
         host.note_version(newest.unwrap_or(CLUSTER_VERSION_MIN))?;
         host.engine.bulk_load(pairs)?;
         Ok(Some(next))

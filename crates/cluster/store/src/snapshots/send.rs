@@ -103,6 +103,7 @@ impl Snapshots {
             epoch: replica.descriptor().epoch,
             span: replica.descriptor().span.clone(),
             stamp_ms: replica.applied().stamp_ms,
+            merge_state: replica.descriptor().merge_state.clone(),
             membership: replica.descriptor().membership.clone(),
         };
         let sending = Sending {

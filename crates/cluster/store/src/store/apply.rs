@@ -232,6 +232,9 @@ impl Store {
             self.host.counters.memberships_changed += 1;
             self.shards.membership_changed(&mut self.host, at);
         }
+        for (at, is_rollback) in std::mem::take(&mut batch.merge_steps) {
+            self.merge_step_applied(times, at, is_rollback);
+        }
         Ok(())
     }
 

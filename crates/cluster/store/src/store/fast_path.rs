@@ -27,8 +27,7 @@ impl Store {
         let Place::Here(at) = place? else {
             return None;
         };
-        let replica = &self.shards[at];
-        (replica.serves() && replica.raft.transferring_to().is_none()).then_some(at)
+        self.shards[at].takes_requests().then_some(at)
     }
 
     /// Whether the leader at `at` may answer a read from its applied state now.

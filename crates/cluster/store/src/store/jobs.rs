@@ -15,6 +15,7 @@ impl Store {
         self.host.counters.jobs -= 1;
         match done.deliver() {
             Wake::Nobody => {}
+            Wake::Merges => self.assemble()?,
             Wake::Snapshot(shard, peer) => self.snapshots.pump(&mut self.host, shard, peer)?,
             Wake::Read(place, kind) => {
                 let (mut parts, queue, _) = self.parts();

@@ -167,7 +167,7 @@ impl Store {
             host.answer(write.waiter, Outcome::DiskFull);
             return Ok(());
         }
-        if op == Op::Flush && replica.is_splitting() {
+        if op == Op::Flush && replica.is_changing_span() {
             self.refuse_flush(write);
             return Ok(());
         }
@@ -176,7 +176,7 @@ impl Store {
         Ok(())
     }
 
-    /// Refuses a flush that raced with a split, because it would miss the slots that the split moves away.
+    /// Refuses a flush that raced with a split or merge, because it would miss the slots that move away.
     pub(super) fn refuse_flush(&mut self, write: NewWrite) {
         match write.waiter {
             Waiter::Client(ticket) => self

@@ -30,6 +30,7 @@
 //! | `tick` | runs the periodic work |
 //! | `hibernation` | stops the ticks of idle shards, and wakes them |
 //! | `log_gc` | removes log entries that the engine has made durable |
+//! | `merges` | decides merges, and ends the replicas of merged shards |
 //! | `may_stop` | says whether all shards can do without a node |
 //! | `status`, `regions`, `under_replicated` | report to operators, routers and checks |
 //!
@@ -47,6 +48,7 @@ mod leader_requests;
 mod limited_reads;
 mod log_gc;
 mod may_stop;
+mod merges;
 mod open;
 mod parts;
 mod peers;
@@ -81,9 +83,11 @@ use crate::host::Host;
 use crate::host::durability::Next;
 use crate::host::pending_actions::{Instruction, Purpose, RequestEvent};
 use crate::io::{Effects, Input};
+use crate::membership::assembly::Assemblies;
 use crate::membership::first_region;
 use crate::membership::leaders::transfer_to;
 use crate::membership::lifecycle::{self, UnknownShards};
+use crate::membership::merge::ids_for_merge;
 use crate::membership::split::first_records_written;
 use crate::membership::split_checker::ids_for_split;
 use crate::model::coordinator::Coordinator;
@@ -120,6 +124,7 @@ pub struct Store {
     users: UserCopy,
     services: Services,
     unknown_shards: UnknownShards,
+    assemblies: Assemblies,
     steady_clock: SteadyClock,
     survey: Survey,
     worker_sync: WorkerSync,
@@ -269,7 +274,11 @@ impl Store {
                     {
                         self.hibernation
                             .wake(&mut self.host, &mut self.shards, times, shard)?;
-                        lifecycle::remove(&mut self.host, &mut self.shards, at, info)?;
+                        if self.host.registry().lock().is_merging(shard) {
+                            self.retire(times, at)?;
+                        } else {
+                            lifecycle::remove(&mut self.host, &mut self.shards, at, info)?;
+                        }
                         self.snapshots.forget(&mut self.host, shard);
                         self.requests
                             .leader_became_known(&mut self.host, &self.shards, shard);
@@ -398,6 +407,11 @@ impl Store {
             Purpose::Record => {}
             Purpose::KeySpace(space) => self.control.key_spaces.answered(space, host.ticks()),
             Purpose::Split(shard) => ids_for_split(host, &mut self.shards, times, shard, &answer)?,
+            Purpose::Merge(shard) => {
+                if let Some(at) = self.shards.find(shard) {
+                    ids_for_merge(host, &mut self.shards[at], times, &answer);
+                }
+            }
             Purpose::Registration => self.control.client.registration_answered(host, answer)?,
         }
         Ok(())

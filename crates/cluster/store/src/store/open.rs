@@ -21,6 +21,7 @@ use crate::host::Host;
 use crate::host::durability::Next;
 use crate::host::process::Process;
 use crate::io::StoreOptions;
+use crate::membership::assembly::Assemblies;
 use crate::membership::lifecycle::UnknownShards;
 use crate::model::Services;
 use crate::model::garbage::{self, Garbage};
@@ -108,6 +109,7 @@ impl Store {
             registry: Shared::new(registry),
             next_space: Shared::new(used.chain(left).max().map_or(1, |space| space.0 + 1)),
             version: Shared::default(),
+            undeleted: Shared::default(),
         };
         options.log_retention_store_bytes /= count as u64;
         let first_id = spread(process);
@@ -129,6 +131,7 @@ impl Store {
                 shards: Shards::default(),
                 snapshots: Snapshots::new(first_id),
                 unknown_shards: UnknownShards::default(),
+                assemblies: Assemblies::default(),
                 steady_clock: SteadyClock::default(),
                 survey: Survey::default(),
                 worker_sync: WorkerSync::default(),

@@ -211,7 +211,9 @@ impl Store {
                 if shards.take_shard_info(host, from, info) {
                     self.requests.leader_became_known(host, shards, shard);
                 }
+                self.end_replaced();
             }
+            PeerMessage::Merge(message) => self.take_merge_message(times, from, *message),
             PeerMessage::ShardQuery { shard } => shards.tell(host, from, shard),
             PeerMessage::StoreHealth(health) => host.health.peer_reported(from, health, host.ticks()),
             PeerMessage::DiskReport(report) => host.disk_reported(from, report),
@@ -254,6 +256,9 @@ impl Store {
         let Some(at) = self.shards.find(request.shard) else {
             let leader = self.shards.leader_of(request.shard);
             self.host.answer(waiter, Outcome::NotLeader { leader });
+            if from != self.host.id() && self.shards.has_ended(request.shard) {
+                self.shards.tell(&mut self.host, from, request.shard);
+            }
             return Ok(());
         };
         let replica = &self.shards[at];
@@ -262,7 +267,7 @@ impl Store {
             self.host.answer(waiter, outcome);
             return Ok(());
         }
-        let cannot_lead = !replica.serves() || replica.raft.transferring_to().is_some();
+        let cannot_lead = !replica.takes_requests();
         if cannot_lead && model::named_store(&request.body).is_none() {
             let leader = replica.leader_store().filter(|_| !replica.is_leader());
             self.host.answer(waiter, Outcome::NotLeader { leader });

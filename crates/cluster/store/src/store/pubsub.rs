@@ -68,8 +68,8 @@ impl Store {
         }
     }
 
-    /// Whether none of the shard's published messages is in flight. A split must wait for that, because the new shard
-    /// would know nothing of them (E12).
+    /// Whether none of the shard's published messages is in flight. A split or merge must wait for that, because the new
+    /// shard would know nothing of them (E12).
     pub(super) fn may_split(&self, at: usize) -> bool {
         let (replica, receipts) = (&self.shards[at], &self.services.pubsub.receipts);
         !self.host.has_subscribers
@@ -134,6 +134,7 @@ pub(super) fn progress(replica: &Replica, has_order: bool) -> Option<ShardProgre
         shard: descriptor.shard,
         span: descriptor.span.clone(),
         leads,
+        merges_into: descriptor.frozen().map_or(0, |frozen| frozen.merge.merged.0),
         term: applied.term,
         applied: applied.index,
         published,

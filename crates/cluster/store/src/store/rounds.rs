@@ -83,7 +83,7 @@ impl Store {
 
     fn take_queued(&mut self, times: Times, at: usize, queued: QueuedWrite) -> Result<(), StoreError> {
         let replica = &mut self.shards[at];
-        let is_split = replica.is_splitting() || queued.version != replica.descriptor().epoch.version;
+        let is_split = replica.is_changing_span() || queued.version != replica.descriptor().epoch.version;
         if queued.op == Op::Flush && is_split {
             self.refuse_flush(queued.write);
         } else if let Op::Split(split) = queued.op {

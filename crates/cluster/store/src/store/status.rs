@@ -69,6 +69,8 @@ pub struct ReplicaStatus {
     pub span: Span,
     /// Whether a change of the members is under way, as far as this replica has applied.
     pub changing: bool,
+    /// Whether the replica is frozen for a merge (F1).
+    pub frozen: bool,
     /// The totals of its exactly-once session table (S3).
     pub sessions: SessionTotals,
     /// Whether the engine has a snapshot to which the log is not yet reset (P5).
@@ -140,6 +142,7 @@ impl Store {
                 let term = replica.raft.term();
                 ReplicaStatus {
                     shard: replica.descriptor().shard,
+                    frozen: replica.descriptor().frozen().is_some(),
                     replica: replica.descriptor().replica,
                     role: replica.raft.role(),
                     term,

@@ -49,8 +49,13 @@ impl Store {
                 shards[at].count_idle(host, GC_TICKS);
                 self.collect_log(at);
             }
+            if self.shards[at].is_merging() {
+                self.merge_tick(times, at)?;
+            }
             self.shards[at].mark_dirty(&mut self.host);
         }
+        self.end_replaced();
+        self.assemble()?;
         let (mut parts, queue, _) = self.parts();
         queue.tick(&mut parts, times)?;
         self.tick_coordinator(times);
@@ -114,6 +119,7 @@ impl Store {
     fn store_tick(&mut self, times: Times) -> Result<Option<ClientRequest>, StoreError> {
         self.control.version_tick(&mut self.host, &self.shards)?;
         self.control.copies_tick(&mut self.host, &self.shards)?;
+        self.services.ended_logs.lock().trim(self.control.copies.archive);
         self.control.atomic_tick(&mut self.host, &self.shards)?;
         Ok(self.update_users(|store| {
             store

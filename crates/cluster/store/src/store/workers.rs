@@ -5,6 +5,7 @@
 use super::Store;
 use crate::error::StoreError;
 use crate::host::pending_actions::Instruction;
+use crate::membership::assembly;
 use crate::membership::split::start_new_replica;
 use crate::time::Times;
 use crate::workers::division::{FIRST_WORKER, Worker};
@@ -93,6 +94,8 @@ impl Store {
             Note::FollowerRead(read) => self.follower_reads.add(*read),
             Note::FollowerAnswer(id, outcome) => self.requests.follower_answered(host, id, outcome),
             Note::NewReplica(new_replica) => start_new_replica(host, &mut self.shards, *new_replica)?,
+            Note::Part(part) => self.take_part(*part)?,
+            Note::Ended(tombstone, batch) => assembly::ended(host, &mut self.shards, *tombstone, batch),
             Note::Users(lease) => self.update_users(|store| {
                 store.users.follow(*lease);
                 store.users.vouch(&mut store.host, times.mono_us);

@@ -99,6 +99,7 @@ impl Worker {
             PeerMessage::TermQuery(query) => query.shard,
             PeerMessage::TermAnswer(answer) => answer.shard,
             PeerMessage::FirstRegion(first) => first.shard,
+            PeerMessage::Merge(message) => message.to,
             PeerMessage::ShardQuery { shard } => *shard,
             PeerMessage::Response(response) => {
                 return Some((response.id % WORKERS_MAX as u64) as usize % self.count);

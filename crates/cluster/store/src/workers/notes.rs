@@ -17,6 +17,7 @@ use crate::api::{ClientOutcome, RequestId};
 use crate::io::{HEARTBEAT_EVERY_TICKS, LeaseTiming};
 use crate::pending::waiters::FollowerRead;
 use crate::records::descriptor::{Applied, Descriptor};
+use crate::records::tombstone::Tombstone;
 use crate::records::versions::Phase;
 
 /// Ticks after which a [`Report`] is too old to be used in a heartbeat. Workers report twice as often.
@@ -69,6 +70,10 @@ pub(crate) enum Note {
     /// The outcome of the follower read with this id; `None` if the leader has to serve it.
     FollowerAnswer(u64, Option<Outcome>),
     NewReplica(Box<NewReplica>),
+    /// For the worker of a merged shard: one of its two parts.
+    Part(Box<Part>),
+    /// For the worker of such a part: the engine batch that has ended it.
+    Ended(Box<Tombstone>, BatchSeq),
     Users(Box<UserLease>),
     /// For the first worker: the controller has answered a change of the users.
     UsersRecorded {
@@ -169,6 +174,13 @@ pub(crate) struct NewReplica {
     pub(crate) batch: BatchSeq,
     /// Whether the replica should campaign immediately, for example because this store led the parent shard.
     pub(crate) campaigns: bool,
+}
+
+/// The last state of a replica whose shard is merged. The replica runs no more, but the engine still has its records.
+#[derive(Clone, Debug)]
+pub(crate) struct Part {
+    pub(crate) descriptor: Descriptor,
+    pub(crate) has_led: bool,
 }
 
 /// The first worker's copy of the users and the state of its lease on them. The fields are those of `UserCopy`.

@@ -7,7 +7,9 @@
 //!
 //! Codes such as K2 name rules in `docs/internals/rules.md`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_proto::Merge;
 
 use quorate_raft::{ReplicaId, Term};
 use quorate_request::Span;
@@ -24,6 +26,8 @@ struct Listed {
     claimed: Span,
     /// Whether a split has written the replica's initial state, and its worker has not started it yet.
     is_awaiting_start: bool,
+    /// The shard that a merge is to make, if the replica is frozen for one.
+    frozen_for: Option<ShardId>,
 }
 
 #[derive(Debug, Default)]
@@ -34,6 +38,8 @@ pub(crate) struct Registry {
     /// Replicas that were lost with the engine, with the last term in their log. Such a replica must never start like a
     /// new one, since it may have voted and acknowledged entries (P3).
     orphans: BTreeMap<ShardId, (ReplicaId, Term)>,
+    /// The two parts of each merge that this store is carrying out, and its new shard (F3).
+    merging: BTreeSet<ShardId>,
 }
 
 impl Registry {
@@ -54,6 +60,7 @@ impl Registry {
             span: of.span.clone(),
             claimed: Span::NONE,
             is_awaiting_start: false,
+            frozen_for: of.frozen().map(|frozen| frozen.merge.merged),
         };
         self.listed.insert(of.shard, listed);
     }
@@ -82,6 +89,29 @@ impl Registry {
         self.listed
             .get(&shard)
             .is_some_and(|listed| listed.is_awaiting_start)
+    }
+
+    /// Commits this store to carrying out a merge that is decided, if it has both replicas frozen for it (F3). From then
+    /// on nothing else may remove or change them.
+    pub(crate) fn begin_merge(&mut self, merge: &Merge) {
+        let parts = [merge.left.shard, merge.right.shard];
+        let is_frozen =
+            |shard| self.listed.get(shard).and_then(|listed| listed.frozen_for) == Some(merge.merged);
+        if parts.iter().all(is_frozen) {
+            self.merging.extend(parts);
+            self.merging.insert(merge.merged);
+        }
+    }
+
+    pub(crate) fn end_merge(&mut self, merge: &Merge) {
+        for shard in [merge.left.shard, merge.right.shard, merge.merged] {
+            self.merging.remove(&shard);
+        }
+    }
+
+    /// Whether this store is carrying out a merge that ends or makes the shard.
+    pub(crate) fn is_merging(&self, shard: ShardId) -> bool {
+        self.merging.contains(&shard)
     }
 
     /// Whether `span` overlaps neither the span of any replica, nor a span claimed by a shard other than `shard`.

@@ -36,6 +36,7 @@ fn manage_requests() -> Vec<Manage> {
             | Manage::Split { .. }
             | Manage::SplitAt(_)
             | Manage::SplitByLoad
+            | Manage::Merge { .. }
             | Manage::Transfer { .. } => {}
         }
     }

@@ -34,6 +34,20 @@ pub fn split(txn: &mut Txn<'_>, parent: Shard<'_>, border: &[u8]) -> Result<(), 
     Ok(())
 }
 
+/// Gives the merge of two shards in the same space the greater of their safe points. Versions below it may be gone.
+///
+/// # Errors
+///
+/// If the engine cannot be read, or a row is damaged.
+pub fn merge(txn: &mut Txn<'_>, left: Shard<'_>, right: Shard<'_>) -> Result<(), EngineError> {
+    let greater = safe_point(txn, left)?.max(safe_point(txn, right)?);
+    if greater > 0 {
+        txn.put(Family::SafePoint.row(left.space, left.start), greater.encode());
+        txn.delete(Family::SafePoint.row(right.space, right.start));
+    }
+    Ok(())
+}
+
 pub(crate) fn raise(txn: &mut Txn<'_>, shard: Shard<'_>, range: &KeyRange, ts: u64) -> Outcome {
     super::check_timestamp(ts)?;
     if ts > safe_point(txn, shard)? {

@@ -10,7 +10,7 @@
 //! | `rows` | how counts are stored |
 //! | `buckets` | a bitmap of the parts of a database that have keys |
 //! | `watermark` | where the live entries of an expiry index begin |
-//! | `update` | how batches and splits change the counts |
+//! | `update` | how batches, splits and merges change the counts |
 //! | `backfill` | the initial count of existing keys |
 //! | `query` | answers, which leave out expired keys |
 //! | `remote` | how the cross-shard coordinator asks a shard for a count |
@@ -27,5 +27,5 @@ pub use backfill::{STEP_ROWS, is_complete, step};
 pub(crate) use query::{in_transaction, live, sparse_rows};
 pub(crate) use remote::CountRequest;
 pub use rows::slot_counts_range;
-pub use update::{settle, split};
+pub use update::{merge, settle, split};
 pub(crate) use watermark::Index;

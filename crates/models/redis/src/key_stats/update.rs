@@ -1,5 +1,6 @@
-//! Updates the counts after a batch of writes, and in a split.
+//! Updates the counts after a batch of writes, and in a split or merge.
 
+use std::ops::Range;
 use std::vec;
 
 use quorate_storage::engine::{EngineError, View};
@@ -191,5 +192,40 @@ pub fn split(txn: &mut Txn<'_>, parent: Spaces, child: Space, border: u16) -> Re
         total.save(txn, total_row(location, &slots));
         Progress::Complete(slots).save(txn, space);
     }
+    Ok(())
+}
+
+/// The inverse of [`split`]: gives the shard with the slots `left` those of its neighbor too. The keys of both are
+/// completely counted, and their rows are in the data space of `spaces`.
+///
+/// # Errors
+///
+/// Fails if the storage engine fails or holds corrupt data.
+pub fn merge(
+    txn: &mut Txn<'_>,
+    spaces: Spaces,
+    left: &Range<u16>,
+    right: &Range<u16>,
+) -> Result<(), EngineError> {
+    let (location, border) = (Location::Sharded(spaces.data), right.start);
+    let mut total = Count::ZERO;
+    for slots in [left, right] {
+        total += Count::load(txn, &total_row(location, slots))?;
+        // The other shard may have an earlier deadline. The next sweep sets the watermark again.
+        txn.delete(Index::of(location).mark_row(slots));
+    }
+    total.save(txn, total_row(location, left));
+    txn.delete(total_row(location, right));
+
+    let mut lower = Page::load(txn, location, left.start, border)?;
+    let mut upper = Page::load(txn, location, border, border)?;
+    for slot in border..border.next_multiple_of(PAGE_BUCKETS) {
+        if upper.has(slot) {
+            upper.flip(slot);
+            lower.flip(slot);
+        }
+    }
+    write(txn, [lower, upper].into_iter().filter_map(Page::into_change));
+    Progress::Complete(left.start..right.end).save(txn, spaces.sessions);
     Ok(())
 }

@@ -76,6 +76,7 @@ pub fn resolve(mut op: Op, now_ms: u64) -> Op {
         | Op::Decide(_)
         | Op::DecideAndPublish { .. }
         | Op::Overdue(_)
+        | Op::Merge(_)
         | Op::Each(_)
         | Op::Ran(_)
         | Op::Split(_) => {}

@@ -215,6 +215,7 @@ impl Gen {
                 border: Address::from_slot(self.next() as u16),
                 child: ShardId(self.u64()),
                 replicas: self.places(),
+                is_automatic: false,
                 epoch: self.epoch(),
             })),
         }
@@ -461,6 +462,7 @@ impl Gen {
                 epoch: self.epoch(),
                 span: Span::from_slots(self.next() as u16..self.next() as u16),
                 stamp_ms: self.u64(),
+                merge_state: quorate_proto::MergeState::default(),
                 membership: self.membership(),
             },
             pairs: self.bytes(),

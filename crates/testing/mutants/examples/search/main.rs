@@ -64,6 +64,8 @@ mod log_set;
 mod lost_majority;
 #[path = "../../../../raft/tests/safety/member.rs"]
 mod member;
+#[path = "../../../sim/tests/lab/merges.rs"]
+mod merges;
 #[path = "../../../../frontends/resp/tests/own_answers.rs"]
 mod own_answers;
 #[path = "../../../../raft/tests/safety/properties.rs"]
@@ -201,7 +203,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             3 => workers::use_an_old_worker_link(),
             _ => log_set::crash_at_each_step(),
         }),
-        "bad-disks" | "batches" | "databases" | "key-spaces" | "locks" | "recovery" | "scenes"
+        "bad-disks" | "batches" | "databases" | "key-spaces" | "locks" | "merges" | "recovery" | "scenes"
         | "schedulers" | "sizes" | "timing" | "zones" => {
             let mut result = Ok(());
             component(&mut || {
@@ -215,6 +217,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
                     _ if suite == "sizes" => sizes::SCENES[seed as usize % sizes::SCENES.len()](seed),
                     _ if suite == "timing" => timing::cut_off_a_patient_leader(seed),
                     _ if suite == "key-spaces" => key_spaces::run(seed),
+                    _ if suite == "merges" => merges::SCENES[seed as usize % merges::SCENES.len()](seed),
                     _ if suite == "locks" => locks::run(seed),
                     _ if suite == "databases" => databases::run(seed),
                     _ if suite == "zones" => zones::run(seed),
@@ -277,6 +280,7 @@ fn seeds(options: &Options, suite: &str) -> u64 {
         "holds" => store_scenes().len() as u64,
         "key-spaces" => 64,
         "locks" => 12,
+        "merges" => 4 * merges::SCENES.len() as u64,
         _ => 400,
     })
 }

@@ -18,6 +18,7 @@ mod holds;
 mod key_spaces;
 mod links;
 mod listeners;
+mod merges;
 mod message_order;
 mod one_shard;
 mod ordered;
@@ -54,6 +55,7 @@ mod zones;
 /// - `key-spaces`: ordered shards begin, split, move and are repaired, `crates/testing/sim/tests/lab/key_spaces.rs`
 /// - `locks`: pushed commits, rollbacks without keys and deadlocks, `crates/testing/sim/tests/lab/locks.rs`
 /// - `log`: the Raft log on a disk that loses power, `crates/replication/storage/tests/log_power_loss.rs`
+/// - `merges`: two shards merge, with a fault at each step, `crates/testing/sim/tests/lab/merges.rs`
 /// - `recovery`: shards that lost their majority for ever, `crates/testing/sim/tests/lab/lost_majority.rs` and `left_behind.rs`
 /// - `restores`: archives of generated histories, restored to many times, `crates/archive/tests/replay`
 /// - `scenes`: races of scripts, waits, messages and watches, `crates/testing/sim/tests/queues`
@@ -64,7 +66,7 @@ mod zones;
 /// - `timing`: a node with other timing than the rest, `crates/testing/sim/tests/timing.rs`
 /// - `workers`: a store's workers and their logs, `crates/testing/sim/tests/workers.rs` and `crates/replication/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/testing/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 21] = [
+pub const COMPONENT_SUITES: [&str; 22] = [
     "bad-disks",
     "archiver",
     "batches",
@@ -76,6 +78,7 @@ pub const COMPONENT_SUITES: [&str; 21] = [
     "key-spaces",
     "locks",
     "log",
+    "merges",
     "recovery",
     "restores",
     "scenes",
@@ -132,6 +135,7 @@ pub fn mutants() -> Vec<Mutant> {
         ordered::MUTANTS,
         queues::MUTANTS,
         listeners::MUTANTS,
+        merges::MUTANTS,
         message_order::MUTANTS,
         watches::MUTANTS,
         counts::MUTANTS,

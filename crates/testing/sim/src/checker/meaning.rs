@@ -123,7 +123,7 @@ pub(crate) fn meaning(body: &ForwardBody) -> Meaning {
         | Op::Settle { .. }
         | Op::SettleAt(_)
         | Op::Control(_)
-        | Op::Split(_) => {
+        | Op::Merge(_) | Op::Split(_) => {
             return Meaning::Nothing;
         }
     };

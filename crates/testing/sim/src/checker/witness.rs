@@ -15,7 +15,9 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use bytes::Bytes;
-use quorate_proto::{self as proto, Command as LogCommand, Commands, Epoch, ForwardBody, Op, SessionTotals};
+use quorate_proto::{
+    self as proto, Command as LogCommand, Commands, Epoch, ForwardBody, Merge, MergeStep, Op, SessionTotals,
+};
 use quorate_raft::{Entry, Index, Payload};
 use quorate_request::{Address, Span};
 use quorate_storage::ShardId;
@@ -255,6 +257,7 @@ impl Witness {
                 .unwrap_or(u64::MAX);
             let child = match write.command.as_ref().map(|command| &command.op) {
                 Some(Op::Split(split)) => seen.get(&split.child).copied().unwrap_or(u64::MAX),
+                Some(Op::Merge(MergeStep::Commit(merged))) => seen.get(merged).copied().unwrap_or(u64::MAX),
                 _ => u64::MAX,
             };
             let until = seen.entry(write.shard).or_insert(u64::MAX);
@@ -298,6 +301,8 @@ struct Shard {
     /// The shard's span, as far as splits have narrowed it.
     span: Span,
     epoch: Epoch,
+    /// The merge for which the shard is frozen (F1).
+    frozen: Option<Merge>,
 }
 
 impl State {
@@ -320,6 +325,7 @@ impl State {
             sessions: self.new_space(),
             totals: SessionTotals::default(),
             stamp_ms: 0,
+            frozen: None,
             span: Span::ALL_SLOTS,
             epoch: Epoch {
                 conf_ver: 1,
@@ -334,13 +340,20 @@ impl State {
         self.shards.entry(shard).or_insert(first).epoch.conf_ver += 1;
     }
 
-    /// Applies a write and returns its answer. Returns `None` for a split, for a write to another shard's slot, and for
-    /// a write that the session table rejects (S4).
+    /// Applies a write and returns its answer. Returns `None` for a split or merge, for a write to a frozen shard or to
+    /// another shard's slot, and for a write that the session table rejects (S4).
     fn apply(&mut self, id: ShardId, command: &LogCommand) -> Result<Option<proto::Answer>, EngineError> {
         let first = self.first();
         let shard = self.shards.entry(id).or_insert(first);
         shard.stamp_ms = shard.stamp_ms.max(command.stamp_ms);
         let op = &command.op;
+        if let Op::Merge(step) = op {
+            self.merge(id, step)?;
+            return Ok(None);
+        }
+        if shard.frozen.is_some() {
+            return Ok(None);
+        }
         if let Op::Split(split) = op {
             self.split(id, split)?;
             return Ok(None);
@@ -400,6 +413,61 @@ impl State {
         Ok(Some(answer))
     }
 
+    /// Applies a step of a merge.
+    fn merge(&mut self, id: ShardId, step: &MergeStep) -> Result<(), EngineError> {
+        let open = self.shards[&id]
+            .frozen
+            .clone()
+            .filter(|merge| !self.shards.contains_key(&merge.merged));
+        let Some(shard) = self.shards.get_mut(&id) else {
+            return Ok(());
+        };
+        match (step, open) {
+            (MergeStep::Freeze(merge), _) if shard.frozen.is_none() => {
+                // The epoch here may lag, because splits that give a database its own shard are not modeled.
+                let is_current = |side: &&proto::MergeSide| {
+                    side.span.has_hash_slots()
+                        && side.epoch.version >= shard.epoch.version
+                        && side.epoch.conf_ver >= shard.epoch.conf_ver
+                };
+                if let Some(side) = merge.side(id).filter(is_current) {
+                    (shard.epoch, shard.frozen) = (side.epoch, Some((**merge).clone()));
+                }
+            }
+            (MergeStep::Rollback(merged), Some(merge)) if merge.merged == *merged => {
+                shard.frozen = None;
+                shard.epoch.version += 1;
+            }
+            (MergeStep::KeepStart, _) if shard.frozen.is_none() => shard.epoch.version += 1,
+            (MergeStep::Commit(merged), Some(merge)) if merge.merged == *merged => {
+                let (left, right) = (&self.shards[&id], &self.shards[&merge.right.shard]);
+                let mut txn = Txn::new(&self.content);
+                for of in [left, right] {
+                    sessions::put_totals(&mut txn, of.sessions, &of.totals);
+                }
+                let batch = txn.into_batch();
+                self.content.write(batch)?;
+                let mut txn = Txn::new(&self.content);
+                let totals = sessions::unite(&mut txn, &self.content, (left.sessions, right.sessions))?;
+                let last = kv::Generations::new(right.sessions).last(&txn)?;
+                kv::Generations::new(left.sessions).raise(&mut txn, last)?;
+                let shard = Shard {
+                    sessions: left.sessions,
+                    totals,
+                    stamp_ms: left.stamp_ms.max(right.stamp_ms),
+                    span: merge.span(),
+                    epoch: merge.epoch(),
+                    frozen: None,
+                };
+                let batch = txn.into_batch();
+                self.content.write(batch)?;
+                self.shards.insert(*merged, shard);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
     /// Splits a shard and its session table.
     fn split(&mut self, shard: ShardId, split: &proto::Split) -> Result<(), EngineError> {
         let to = self.new_space();
@@ -425,6 +493,7 @@ impl State {
         let child = Shard {
             sessions: to,
             totals,
+            frozen: None,
             span: given,
             ..*parent
         };

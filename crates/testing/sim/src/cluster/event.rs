@@ -133,6 +133,8 @@ pub(crate) enum FaultStep {
     WallBack { node: usize, by_ms: i64 },
     /// A fault hits a node that has just taken a step of a cross-shard batch on this shard.
     MidBatch { node: usize, shard: u64, rng: Rng },
+    /// An operator asks for another merge, and will do so `left` more times.
+    Merge { left: u64, rng: Rng },
     /// A multi-step fault continues, with its own random stream.
     Next { step: Step, rng: Rng },
 }
@@ -146,6 +148,8 @@ pub(crate) enum Step {
     PowerLoss { node: usize },
     /// A node that was damaged restarts, and will do so `left` more times.
     Restart { node: usize, left: u64 },
+    /// A node loses its log or its engine, or bits of its log flip.
+    Damage { node: usize },
     /// A node is partitioned from all others.
     CutOff { node: usize },
     /// A node's outgoing links are blocked.

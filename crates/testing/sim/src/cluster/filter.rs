@@ -52,6 +52,7 @@ impl Passing<'_> {
             | PeerMessage::Circuit(_)
             | PeerMessage::Survivors(_) => None,
             PeerMessage::FirstRegion(first) => Some(first.shard),
+            PeerMessage::Merge(message) => Some(message.to),
             PeerMessage::Recover(recovery) | PeerMessage::RecoverWithout { recovery, .. } => {
                 Some(recovery.shard)
             }
@@ -128,6 +129,8 @@ pub enum MessageKind {
     Recover,
     /// Creates the first region of an ordered key space.
     FirstRegion,
+    /// Coordinates the merge of two shards.
+    Merge,
     /// The setting that makes multi-slot writes atomic.
     Atomic,
     /// The age of the archive and of the last backup.
@@ -185,6 +188,7 @@ impl MessageKind {
             PeerMessage::CoalescedHeartbeat(_) => MessageKind::CoalescedHeartbeat,
             PeerMessage::Circuit(_) => MessageKind::Circuit,
             PeerMessage::FirstRegion(_) => MessageKind::FirstRegion,
+            PeerMessage::Merge(_) => MessageKind::Merge,
             PeerMessage::Recover(_) | PeerMessage::RecoverWithout { .. } => MessageKind::Recover,
             PeerMessage::Users(_) => MessageKind::Users,
             PeerMessage::PubSub(_) => MessageKind::PubSub,

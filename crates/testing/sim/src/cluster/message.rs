@@ -95,6 +95,7 @@ pub(crate) fn kind(message: &PeerMessage) -> u64 {
             15 << 60 ^ 1 << 57 ^ coalesced_heartbeat.number << 20 ^ coalesced_heartbeat.news.len() as u64
         }
         PeerMessage::FirstRegion(first) => 15 << 60 ^ 1 << 59 ^ first.shard.0,
+        PeerMessage::Merge(message) => 15 << 60 ^ 1 << 56 ^ message.merge.merged.0 << 20 ^ message.to.0,
         PeerMessage::Circuit(circuit) => circuit.circuit,
         PeerMessage::Recover(recovery) | PeerMessage::RecoverWithout { recovery, .. } => {
             15 << 60 ^ recovery.shard.0
@@ -174,6 +175,10 @@ pub(crate) fn text(message: &PeerMessage) -> String {
         PeerMessage::Atomic(is_on) => format!("atomic: {is_on}"),
         PeerMessage::CoalescedHeartbeat(coalesced_heartbeat) => format!("{coalesced_heartbeat:?}"),
         PeerMessage::FirstRegion(first) => format!("{first:?}"),
+        PeerMessage::Merge(message) => format!(
+            "merge into s{}, for s{}: {:?}",
+            message.merge.merged, message.to, message.body
+        ),
         PeerMessage::Circuit(circuit) => {
             let body =
                 carried(message).map_or_else(|| format!("{:?}", circuit.body), |carried| text(&carried));

@@ -83,6 +83,8 @@ pub(crate) struct Cluster {
     pub(crate) bootstrap: Bootstrap,
     /// Every shard that has ever existed, in ascending order.
     shards: Vec<u64>,
+    /// The shards that merges have ended, in ascending order.
+    merged: Vec<ShardId>,
     /// Nodes whose process has ended, until `take_ended` reports them.
     ended: Vec<usize>,
 }
@@ -92,6 +94,7 @@ impl Cluster {
     pub(crate) fn new(sim: Sim, nodes: Vec<Node>, network: Network, bootstrap: Bootstrap) -> Self {
         let mut cluster = Self {
             shards: (0..=u64::from(sim.plan.shards)).collect(),
+            merged: Vec::new(),
             sim,
             nodes,
             network,
@@ -399,7 +402,7 @@ impl Cluster {
         let is_removed = |(shard, replica): (ShardId, ReplicaId)| {
             let processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
             let mut descriptors = processes.filter_map(|process| process.store_of(shard).descriptor(shard));
-            descriptors.any(|of| of.membership.has_removed(replica))
+            self.has_ended(shard) || descriptors.any(|of| of.membership.has_removed(replica))
         };
         self.nodes[node].damage.unsound().find(|id| !is_removed(*id))
     }

@@ -1,5 +1,7 @@
 //! Accessors for the cluster's state, as the nodes themselves report it.
 
+use std::collections::BTreeMap;
+
 use quorate_proto::Service;
 use quorate_raft::Role;
 use quorate_storage::{ShardId, StoreId};
@@ -8,7 +10,7 @@ use quorate_store::ReplicaStatus;
 use super::Cluster;
 
 impl Cluster {
-    /// Every shard that has ever existed, including the controller's, in ascending order.
+    /// Every shard that exists, including the controller's, in ascending order.
     pub(crate) fn shards(&self) -> &[u64] {
         &self.shards
     }
@@ -16,11 +18,26 @@ impl Cluster {
     /// Stores the status of a node's replicas after an event-loop turn.
     pub(crate) fn has_replicas(&mut self, node: usize, replicas: Vec<ReplicaStatus>) {
         for replica in &replicas {
-            if let Err(at) = self.shards.binary_search(&replica.shard.0) {
+            if let Err(at) = self.shards.binary_search(&replica.shard.0)
+                && !self.has_ended(replica.shard)
+            {
                 self.shards.insert(at, replica.shard.0);
             }
         }
         self.nodes[node].status = replicas;
+    }
+
+    /// Takes note of the shards that merges have ended so far.
+    pub(crate) fn shards_ended(&mut self, ended: &BTreeMap<ShardId, u64>) {
+        if ended.len() > self.merged.len() {
+            self.merged = ended.keys().copied().collect();
+            self.shards.retain(|shard| !ended.contains_key(&ShardId(*shard)));
+            self.sim.counts.coverage.merges = ended.len() as u64 / 2;
+        }
+    }
+
+    pub(crate) fn has_ended(&self, shard: ShardId) -> bool {
+        self.merged.binary_search(&shard).is_ok()
     }
 
     /// The status of a shard's replica on a node after its last turn. `None` while the node is down.
@@ -97,7 +114,13 @@ impl Cluster {
                     s.last,
                     s.commit,
                     s.applied,
-                    if s.installing { " installing" } else { "" },
+                    if s.installing {
+                        " installing"
+                    } else if s.frozen {
+                        " frozen"
+                    } else {
+                        ""
+                    },
                     s.rebuild
                         .as_ref()
                         .map_or(String::new(), |rebuild| format!(" ({rebuild})"))

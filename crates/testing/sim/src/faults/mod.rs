@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `triggers` | faults that wait for a certain state of the cluster |
 //! | `batches` | faults that wait for a step of a cross-shard batch |
+//! | `merges` | merges of shards, and faults that wait for their steps |
 //! | `steps` | faults with several steps |
 //! | `damage` | flipped bits in the log, and lost logs or engines |
 //! | `shards`, `placement` | administrative operations that are scheduled like faults: moves, splits, groups and stores |
@@ -13,6 +14,7 @@
 
 mod batches;
 mod damage;
+mod merges;
 mod placement;
 mod shards;
 mod steps;
@@ -29,6 +31,7 @@ use crate::rng::Rng;
 use crate::workload::Workload;
 
 use batches::BatchTrigger;
+use merges::MergeTrigger;
 use triggers::Triggers;
 
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -39,6 +42,7 @@ pub(crate) struct Faults {
     schedule: Schedule,
     triggers: Triggers,
     batch_triggers: Vec<BatchTrigger>,
+    merge_triggers: Vec<MergeTrigger>,
     /// The sequence numbers of the faults injected so far.
     struck: Vec<u64>,
     clients: usize,
@@ -56,6 +60,7 @@ impl Faults {
             schedule,
             triggers: Triggers::default(),
             batch_triggers: Vec::new(),
+            merge_triggers: Vec::new(),
             struck: Vec::new(),
             clients: workload.clients(),
             keys: workload.keys(),
@@ -70,6 +75,7 @@ impl Faults {
         if !cluster.sim.is_healing {
             self.batch_triggers
                 .retain_mut(|trigger| !trigger.fires(cluster, node, turn));
+            self.watch_merges(cluster, node, turn);
             let due = self.triggers.turned(cluster, node, turn, num);
             self.take_steps(cluster, due);
         }
@@ -134,6 +140,10 @@ impl Faults {
                 self.rng = rng;
                 self.strike_mid_batch(cluster, operators, node, shard);
             }
+            FaultStep::Merge { left, rng } => {
+                self.rng = rng;
+                self.merge_repeatedly(cluster, operators, &oracles.ranges, left);
+            }
             FaultStep::Next { step, rng } => self.take_step(cluster, step, rng),
             FaultStep::Flap {
                 pairs,
@@ -167,6 +177,7 @@ impl Faults {
             match strike.fault {
                 Fault::Members => self.change_members(cluster, operators),
                 Fault::Split => self.split(cluster, operators, &oracles.ranges),
+                Fault::Merge => self.merge_repeatedly(cluster, operators, &oracles.ranges, merges::REPEATS),
                 Fault::Place => self.place(cluster, operators, config),
                 Fault::Drain => self.drain(cluster, operators),
                 Fault::Birth => self.bring_machine(cluster, operators),
@@ -300,8 +311,13 @@ impl Faults {
                 cluster.nodes[node].clock.jump(by_ms);
             }
             // These are administrative operations, which `strike` handles.
-            Fault::Members | Fault::Split | Fault::Place | Fault::Drain | Fault::Birth | Fault::MidChange => {
-            }
+            Fault::Merge
+            | Fault::Members
+            | Fault::Split
+            | Fault::Place
+            | Fault::Drain
+            | Fault::Birth
+            | Fault::MidChange => {}
             // These are properties of the whole safety phase.
             Fault::Loss
             | Fault::Repetition

@@ -59,7 +59,7 @@ impl Faults {
     }
 
     /// Sends a burst of requests to the slots that a split gives away, so that writes follow the split in the log.
-    fn burst_on_slots(&mut self, cluster: &mut Cluster, given: Range<u16>) {
+    pub(super) fn burst_on_slots(&mut self, cluster: &mut Cluster, given: Range<u16>) {
         let is_given = |key: &usize| self.slots[*key].is_some_and(|slot| given.contains(&slot));
         // Prefer a key group: few splits move one, and few of its requests are transactions with WATCH.
         let keys: Vec<usize> = match self.groups.iter().copied().find(is_given) {
@@ -112,7 +112,11 @@ impl Faults {
         };
         let replicas = cluster.holders(shard).len() as u64 + u64::from(self.rng.one_in(20));
         // Half of the time, the leader must allocate the ids, and perhaps choose the slot too.
-        let split = match self.rng.below(4) {
+        // A shard whose id is higher than the controller's could not be merged.
+        let split = match self
+            .rng
+            .below(if cluster.sim.plan.uses(Fault::Merge) { 2 } else { 4 })
+        {
             0 => Manage::Split {
                 slot: Some(slot),
                 ids: None,

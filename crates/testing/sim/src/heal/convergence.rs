@@ -12,6 +12,13 @@ use crate::violation::Violation;
 
 /// Describes the first difference between replicas or stores, if any.
 pub(super) fn lacks(cluster: &mut Cluster, oracles: &mut Oracles) -> Result<Option<String>, Violation> {
+    let mut replicas = cluster.nodes.iter().flat_map(|node| &node.status);
+    if let Some(replica) = replicas.find(|replica| replica.frozen || cluster.has_ended(replica.shard)) {
+        return Ok(Some(format!(
+            "a replica of shard {} is frozen, or has outlived a merge",
+            replica.shard
+        )));
+    }
     if let Some(shard) = cluster.shards().iter().find(|shard| !is_placed(cluster, **shard)) {
         return Ok(Some(format!("shard {shard} is not where its leader wants it")));
     }

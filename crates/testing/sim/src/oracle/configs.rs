@@ -137,6 +137,21 @@ fn check_next(
         return Violation::err(FIXED, detail);
     }
     check_whole(config)?;
+    if delta.shards.values().any(|place| place.span.is_empty()) {
+        let keeps_group = |place: &quorate_proto::Place| {
+            earlier
+                .shards
+                .values()
+                .any(|old| old.span.contains(place.span.start()) && old.group == place.group)
+        };
+        if delta.groups.is_empty() && config.shards.values().all(keeps_group) {
+            return Ok(());
+        }
+        return Violation::err(
+            "a merged shard has the group of its first address",
+            format!("{delta:?} of {earlier:?}"),
+        );
+    }
     let comes = |group: &&GroupId| !earlier.groups.contains_key(*group);
     let goes = |group: &&GroupId| !config.groups.contains_key(*group);
     let joins = config.groups.keys().filter(comes).count();

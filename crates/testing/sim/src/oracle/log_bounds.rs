@@ -107,6 +107,7 @@ pub(super) mod tests {
             version: 1,
             span: Span::NONE,
             changing: false,
+            frozen: false,
             sessions: quorate_proto::SessionTotals::default(),
             installing: false,
             asleep: false,

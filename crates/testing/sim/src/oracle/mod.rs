@@ -19,6 +19,7 @@
 //! | no lease while a split is under way | L3 | `split_lease` |
 //! | what was vouched for survives | rules P | `durability` |
 //! | every slot is in exactly one shard | | `ranges`, and by each store's routes `coverage` |
+//! | all replicas of a merged shard are frozen | F2 | `merges` |
 //! | members are who they are said to be | rules M | `members` |
 //! | configs are numbered, whole and balanced | | `configs` |
 //! | a node gets and stores only what its release knows | G1, G2 | `releases` |
@@ -41,6 +42,7 @@ mod log_bounds;
 mod log_matching;
 mod lost_entries;
 mod members;
+mod merges;
 mod mirror;
 mod observe;
 mod ranges;
@@ -74,6 +76,7 @@ use log_bounds::LogBounds;
 use log_matching::LogMatching;
 use lost_entries::LostEntries;
 use members::Members;
+use merges::Merges;
 use mirror::{At, Mirror, Mirrors, hash_of};
 pub(crate) use ranges::Ranges;
 use shard_maps::ShardMaps;
@@ -100,6 +103,7 @@ pub(crate) struct Oracles {
     lost_entries: LostEntries,
     log_bounds: LogBounds,
     members: Members,
+    merges: Merges,
     pub(crate) configs: Configs,
     pub(crate) ranges: Ranges,
     split_lease: SplitLease,

@@ -229,6 +229,8 @@ impl Oracles {
             }
             let installs = replica.installing && before.is_some_and(|before| !before.installing);
             sim.counts.snapshots += u64::from(installs);
+            let was_frozen = before.is_some_and(|before| before.frozen);
+            sim.counts.coverage.merge_rollbacks += u64::from(was_frozen && !replica.frozen);
         }
         sim.record(&words, || {
             let shards = now.iter().map(|s| {
@@ -257,6 +259,8 @@ impl Oracles {
         for (_, replica) in &changed {
             self.check_lease(cluster, (node, replica.shard), standing(replica))?;
         }
+        self.merges.seen(&cluster.nodes[node], &self.ranges, &now)?;
+        cluster.shards_ended(self.ranges.ended());
         cluster.has_replicas(node, now);
         Ok(())
     }

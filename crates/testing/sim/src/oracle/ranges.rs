@@ -1,11 +1,12 @@
 //! Oracle: every slot is in exactly one shard. The newest ranges that replicas report must have no gap and no overlap
-//! at any moment, since a split creates both halves at once. All replicas must report the same range for a version of a
+//! at any moment, since a split or merge changes its shards at once. All replicas must report the same range for a version of a
 //! shard.
 
 use std::collections::BTreeMap;
 
 use super::coverage::are_whole;
 use crate::violation::Violation;
+use quorate_proto::replaces;
 use quorate_request::Span;
 use quorate_storage::ShardId;
 use quorate_store::ReplicaStatus;
@@ -17,6 +18,8 @@ const PROPERTY: &str = "every slot is in exactly one shard";
 pub(crate) struct Ranges {
     by_version: BTreeMap<(ShardId, u64), Span>,
     newest: BTreeMap<ShardId, (u64, Span)>,
+    /// The shards that merges have ended, each with its last version.
+    ended: BTreeMap<ShardId, u64>,
     is_news: bool,
 }
 
@@ -45,12 +48,34 @@ impl Ranges {
             );
             return Violation::err(PROPERTY, detail);
         }
+        if let Some(last) = self.ended.get(&shard) {
+            if version > *last {
+                let detail = format!(
+                    "shard {shard} was merged in version {last}, and has version {version} on node {}",
+                    node + 1
+                );
+                return Violation::err(PROPERTY, detail);
+            }
+            return Ok(());
+        }
+        if !self.newest.contains_key(&shard) {
+            self.newest.retain(|old, (last, of)| {
+                let is_replaced = *last < version && replaces((shard, span), (*old, of));
+                self.ended.extend(is_replaced.then_some((*old, *last)));
+                !is_replaced
+            });
+        }
         let newest = self.newest.entry(shard).or_insert((0, Span::NONE));
         if version > newest.0 {
             *newest = (version, span.clone());
             self.is_news = true;
         }
         Ok(())
+    }
+
+    /// The shards that merges have ended, each with its last version.
+    pub(crate) fn ended(&self) -> &BTreeMap<ShardId, u64> {
+        &self.ended
     }
 
     /// The shards in the order of their spans.

@@ -161,6 +161,7 @@ fn version_of(message: &PeerMessage) -> u16 {
         PeerMessage::LimitedRead { .. } => Some(Feature::LimitedReads),
         PeerMessage::Clients(_) => Some(Feature::ClientLists),
         PeerMessage::FirstRegion(_) => Some(Feature::OrderedKeys),
+        PeerMessage::Merge(_) => Some(Feature::Merges),
         PeerMessage::Copies(_) => Some(Feature::Archives),
         PeerMessage::Atomic(_) => Some(Feature::CrossShard),
         PeerMessage::CoalescedHeartbeat(_) => Some(Feature::Sleep),

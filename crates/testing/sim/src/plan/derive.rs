@@ -154,11 +154,21 @@ impl Plan {
         if workloads.transactions {
             plan.load_with_transactions(options, extra_rng);
         }
+        plan.add_merges(seed);
         plan.upgrade = UpgradePlan::derive(seed, &plan).filter(|_| plan.uses(Fault::Upgrade));
         if matches!(profile, Profile::Everything | Profile::Transactions) && seed % 2 == 1 {
             plan.faults.push((Fault::LastingCut, 0));
         }
         plan
+    }
+
+    /// Two thirds of the seeds that split shards also merge them.
+    fn add_merges(&mut self, seed: u64) {
+        let splits = self.faults.iter().filter(|(fault, _)| *fault == Fault::Split);
+        let weight: u64 = splits.map(|(_, weight)| weight).sum();
+        if weight > 0 && !Rng::new(seed ^ 0x3E26_ED00).one_in(3) {
+            self.faults.push((Fault::Merge, weight / 2 + 4));
+        }
     }
 
     /// Shortens a run. A long run mostly simulates the heartbeats of idle shards, so many short runs with few splits

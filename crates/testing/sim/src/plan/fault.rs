@@ -122,14 +122,22 @@ faults! {
     MidBatch = "mid-batch",
     /// A node loses its log or its engine, or bits flip in its log. It then restarts a few times (P3).
     Damage = "damage",
+    /// An operator merges two shards, and most often a node is hit at one of the steps (rules F).
+    Merge = "merge",
 }
 
 impl Fault {
-    /// Whether this kind is, or depends on, an administrative operation that moves or splits shards.
+    /// Whether this kind is, or depends on, an administrative operation that moves, splits or merges shards.
     pub(crate) fn moves(self) -> bool {
         matches!(
             self,
-            Fault::Members | Fault::Split | Fault::Place | Fault::Drain | Fault::Birth | Fault::MidChange
+            Fault::Merge
+                | Fault::Members
+                | Fault::Split
+                | Fault::Place
+                | Fault::Drain
+                | Fault::Birth
+                | Fault::MidChange
         )
     }
 

@@ -23,7 +23,7 @@ pub enum Profile {
     Clock,
     /// Shards move between stores during crashes and partitions (rules M).
     Moves,
-    /// Shards split and move during crashes and partitions.
+    /// Shards split, merge and move during crashes and partitions.
     Splits,
     /// Groups and stores join and leave, and the schedulers move shards accordingly, during crashes and partitions.
     Placement,
@@ -116,6 +116,7 @@ const MOVES: &[Fault] = &[
 
 const SPLITS: &[Fault] = &[
     Fault::Split,
+    Fault::Merge,
     Fault::Members,
     Fault::Kill,
     Fault::PowerLoss,
@@ -143,6 +144,7 @@ const SPLITS: &[Fault] = &[
 ];
 
 const PLACEMENT: &[Fault] = &[
+    Fault::Merge,
     Fault::Place,
     Fault::Drain,
     Fault::Birth,

@@ -20,7 +20,7 @@ use super::lost_majority::report;
 use super::support::{CLUSTER_SEEDS, Chance, close, row};
 
 const PATIENCE_US: u64 = 60 * SECOND;
-const COLUMN: Column = Column::Default;
+pub(super) const COLUMN: Column = Column::Default;
 const KEYS: u64 = 40;
 
 macro_rules! scenes {
@@ -336,7 +336,7 @@ pub(super) fn key(n: u64) -> Bytes {
     format!("k{n:02}").into()
 }
 
-fn put(n: u64) -> ForwardBody {
+pub(super) fn put(n: u64) -> ForwardBody {
     OrderedWrite::RawWrite {
         column: COLUMN,
         changes: vec![(key(n), Some(key(n)))],

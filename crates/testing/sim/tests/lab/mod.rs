@@ -37,6 +37,7 @@ mod left_behind;
 mod locks;
 mod lost_majority;
 mod many_keys;
+mod merges;
 mod moves;
 mod recovery;
 mod repairs;

@@ -145,6 +145,7 @@ impl Redis {
             Note::Hidden(_)
             | Note::Before(_)
             | Note::Decided(_)
+            | Note::Merge(_)
             | Note::Counted(..)
             | Note::ExpiredSessions
             | Note::Needs(_) => {}

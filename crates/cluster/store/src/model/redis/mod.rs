@@ -59,7 +59,7 @@ mod written_keys;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_model_common::{Space, Txn};
+use quorate_model_common::Txn;
 use quorate_model_redis::{Generations, key_stats};
 use quorate_proto::EntryMark;
 use quorate_raft::Index;
@@ -99,14 +99,14 @@ impl Redis {
             removals: Removals::default(),
             counting: Counting::default(),
             sequencer: Sequencer::default(),
-            last_published: unknown_through(applied),
+            last_published: unknown_through(descriptor, applied),
             expiry: Expiry::default(),
         }
     }
 
-    pub(super) fn snapshot_installed(&mut self, space: Space, applied: Applied) {
-        self.last_published = unknown_through(applied);
-        self.generations = Generations::new(space);
+    pub(super) fn snapshot_installed(&mut self, of: &Descriptor, applied: Applied) {
+        self.last_published = unknown_through(of, applied);
+        self.generations = Generations::new(of.space);
     }
 
     pub(super) fn forget_cached(&mut self, of: &Descriptor) {

@@ -55,7 +55,7 @@ use self::sending::{send, send_to_all, tell_workers};
 use super::audience::Audience;
 use crate::model::worker_io::WorkerIo;
 use crate::pending::waiters::{PendingRead, Waiter};
-use crate::records::descriptor::{Applied, FIRST, damaged};
+use crate::records::descriptor::{Applied, Descriptor, FIRST, damaged};
 use crate::time::Times;
 
 /// How many bytes of messages are kept for resending, and for how long. An election takes a second or two.
@@ -185,9 +185,9 @@ impl Outbox {
 }
 
 /// The last publishing entry to assume after a restart or a snapshot. The true one is unknown, so it is the last
-/// applied entry (E5).
-pub(in crate::model) fn unknown_through(applied: Applied) -> EntryMark {
-    if applied.index <= FIRST.0 {
+/// applied entry (E5). The first state of a merged shard stands for all that its two parts have published.
+pub(in crate::model) fn unknown_through(of: &Descriptor, applied: Applied) -> EntryMark {
+    if applied.index <= FIRST.0 && !of.merge_state.is_merged {
         return EntryMark::default();
     }
     EntryMark {

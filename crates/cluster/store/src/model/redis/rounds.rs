@@ -84,7 +84,7 @@ impl Sequencer {
             .writes
             .front()
             .filter(|_| self.queue.running.is_none())?;
-        if matches!(first.op, Op::Split(_)) && !may_split {
+        if matches!(first.op, Op::Merge(_) | Op::Split(_)) && !may_split {
             return None;
         }
         let is_here = belongs_to(shard, &first.op);

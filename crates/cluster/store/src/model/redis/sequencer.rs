@@ -86,7 +86,7 @@ impl Sequencer {
     #[inline(always)]
     pub(crate) fn intercepts_write(&self, term: Term, op: &Op) -> bool {
         !self.locks.is_open(term)
-            || matches!(op, Op::Prepare(_) | Op::Finish(_) | Op::Split(_))
+            || matches!(op, Op::Prepare(_) | Op::Finish(_) | Op::Merge(_) | Op::Split(_))
             || !self.waits.reservations.is_empty()
             || self.queue.is_busy()
             || scripted(op).is_some()
@@ -118,7 +118,7 @@ impl Sequencer {
         self.logged.add_write(op, index.0, shard.applied.index.0);
         self.logged_slots.add(op, index);
         // These write what an overlay cannot hold: key statistics, or the shard's descriptor.
-        if matches!(op, Op::CountKeys | Op::Flush | Op::Split(_)) {
+        if matches!(op, Op::CountKeys | Op::Flush | Op::Merge(_) | Op::Split(_)) {
             self.rounds_await = index;
         }
         if !self.watches.is_empty() {

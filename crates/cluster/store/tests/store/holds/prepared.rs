@@ -120,6 +120,7 @@ fn a_snapshot_carries_the_prepared_row(scene: &mut Scene) {
 fn a_split_behind_a_prepare_is_void(scene: &mut Scene) {
     scene.prepare_a(1);
     let split = Split {
+        is_automatic: false,
         border: Address::from_slot(8192),
         child: ShardId(50),
         replicas: (1..=3).map(|n| (ReplicaId(50 + n), StoreId(n))).collect(),

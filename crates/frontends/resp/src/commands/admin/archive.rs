@@ -3,6 +3,8 @@
 //! Any node forwards a step to the leader of its shard. Answers are bulk strings in the binary encoding that nodes use
 //! among themselves.
 
+use std::collections::BTreeMap;
+
 use quorate_api::arguments;
 use quorate_proto::{
     ArchiveAnswer, ArchiveQuery, BackupStep, ControlCommand, ControlQuery, CopyReport, Feature, ForwardBody,
@@ -19,8 +21,9 @@ use crate::failure::{Failure, Handled};
 use crate::wire::Args;
 
 const USAGE: Failure = Failure::Fixed(
-    "ERR usage: QUORATE ARCHIVE SHARDS, CONTROLLER, LOG <shard> <index> <term> [<replica>], OPEN <shard>, PAGE <shard> <view> \
-     <page>, CLOSE <shard> <view>, BEGIN, REACHED <milliseconds> or FORGET",
+    "ERR usage: QUORATE ARCHIVE SHARDS, CONTROLLER, LOG <shard> <index> <term> [<replica>], ENDED <shard> <index> \
+     <term> <store>, OPEN <shard>, PAGE <shard> <view> <page>, CLOSE <shard> <view>, BEGIN, REACHED <milliseconds> \
+     or FORGET",
 );
 const NO_ARCHIVES: Failure = Failure::Fixed(
     "LOADING the cluster has no archives yet; retry in a moment if the cluster is new, and otherwise upgrade all \
@@ -36,6 +39,7 @@ pub(super) fn archive(session: &mut ClientSession, args: &Args, ctx: &mut Client
     }
     let number = |at| u64::try_from(integer(args.get(at))?).map_err(|_| Failure::NotAnInteger);
     let view = || integer(args.get(4));
+    let mut carrier = None;
     let word = args.iter().nth(2).unwrap_or_default().to_ascii_lowercase();
     let query = match (word.as_slice(), args.len()) {
         (b"shards", 3) => return shards(session, ctx),
@@ -78,6 +82,28 @@ pub(super) fn archive(session: &mut ClientSession, args: &Args, ctx: &mut Client
                 term: Term(number(5)?),
             }
         }
+        (b"ended", 7) => {
+            // The request goes to the nth connected store, by way of any shard that it holds.
+            let routes = ctx.node.routes.iter().chain(&ctx.node.regions);
+            let mut stores: BTreeMap<_, _> = routes
+                .flat_map(|route| route.stores.iter().map(|store| (*store, route.shard)))
+                .collect();
+            stores.retain(|store, _| {
+                *store == ctx.node.store || ctx.node.store_info(*store).is_some_and(|info| info.up)
+            });
+            let nth = usize::try_from(number(6)?).unwrap_or(usize::MAX);
+            let Some((&store, &shard)) = stores.iter().nth(nth).filter(|_| ctx.node.knows(Feature::Merges))
+            else {
+                return session.reply_ok();
+            };
+            carrier = Some(shard);
+            ArchiveQuery::EndedLog {
+                store,
+                shard: arguments::shard(args.get(3))?,
+                index: Index(number(4)?),
+                term: Term(number(5)?),
+            }
+        }
         (b"open", 4) => {
             session.audit(args);
             ArchiveQuery::Base(BackupStep::Open)
@@ -89,7 +115,7 @@ pub(super) fn archive(session: &mut ClientSession, args: &Args, ctx: &mut Client
         (b"close", 5) => ArchiveQuery::Base(BackupStep::Close { view: view()? }),
         _ => return Err(USAGE),
     };
-    let shard = arguments::shard(args.get(3))?;
+    let shard = carrier.map_or_else(|| arguments::shard(args.get(3)), Ok)?;
     if shard == CONTROLLER {
         return Err(Failure::Fixed("ERR the controller's shard is not archived"));
     }

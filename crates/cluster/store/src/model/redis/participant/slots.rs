@@ -108,7 +108,7 @@ impl Slots {
     /// Whether a write conflicts with a lock on these slots (C1).
     pub(super) fn stop_write(&self, op: &Op) -> bool {
         match op {
-            Op::Flush | Op::Load { .. } | Op::ForgetSessions { .. } | Op::Split(_) => true,
+            Op::Flush | Op::Load { .. } | Op::ForgetSessions { .. } | Op::Merge(_) | Op::Split(_) => true,
             Op::Sweep { due } => due.iter().any(|(_, key)| self.has(kv::slot_of(key))),
             Op::SweepElements { slot, .. } => self.has(*slot),
             op => kv::slots_of_op(op).any(|slot| self.has(slot)),

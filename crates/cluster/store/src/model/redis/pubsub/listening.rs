@@ -288,6 +288,9 @@ impl Listening {
         // Before the first confirmation a follower's progress is accepted too, in case its shard has no leader.
         if replica.leads || self.is_opening() {
             self.check_gap(io, replica.shard, replica.published, through);
+            if replica.merges_into != 0 && self.topics > 0 {
+                self.gaps.freeze(replica.shard, ShardId(replica.merges_into));
+            }
         } else {
             self.gaps.skip(replica.shard, replica.published, through);
         }

@@ -1,0 +1,209 @@
+//! Merges two neighboring shards into a new one (rules F; docs/adr/0050). This file has the steps up to the first log
+//! entry, `store::merges` those up to the decision, and `assembly` the rest.
+//!
+//! Both shards must have their replicas on the same stores, so that no data crosses the network. The left shard's leader
+//! drives the merge, and its log decides it:
+//!
+//! ```text
+//! left leader                    right leader           every store
+//! checks both, gets ids
+//! Freeze in its log
+//! Prepare ---------------------> Freeze in its log
+//!         <-------------------------------------------- Ready, for each replica that is durably frozen (F2)
+//! Commit in its log ----------------------------------> replaces both replicas by one of the new shard (F3)
+//! ```
+//!
+//! If a replica is not ready in time, the left leader proposes Rollback in place of Commit, which raises the shard's
+//! version. The right leader rolls back once it learns of that version. Nothing but these entries is durable, and a new
+//! leader goes on from them.
+//!
+//! The rules are listed in `docs/internals/rules.md`.
+
+use quorate_proto::{
+    Answer, CommandError, ControlCommand, Feature, MERGE_BYTES_MAX, Merge, MergeSide, MergeStep, Op, Outcome,
+};
+use quorate_raft::ReplicaId;
+use quorate_storage::ShardId;
+use quorate_storage::engine::{EngineError, View};
+
+use crate::error::StoreError;
+use crate::host::Host;
+use crate::host::pending_actions::Purpose;
+use crate::model::merge::{are_neighbors, is_at_rest, smaller};
+use crate::pending::jobs::{JobKind, Wake};
+use crate::pending::search::Searcher;
+use crate::pending::waiters::NewWrite;
+use crate::records::descriptor::Descriptor;
+use crate::replica::Replica;
+use crate::replica::members::is_pending;
+use crate::replica::merge::{MergePlan, side_of, stores_of};
+use crate::replica::steps::is_settled;
+use crate::shards::Shards;
+use crate::time::Times;
+
+/// Takes a request to merge a shard that this store leads with its right neighbor.
+pub(crate) fn request_merge(
+    host: &mut Host,
+    shards: &mut Shards,
+    at: usize,
+    (right, is_automatic): (ShardId, bool),
+    write: NewWrite,
+) {
+    let left = shards[at].descriptor().clone();
+    let checked = match shards.shard_with(left.span.end()) {
+        Some(next) if next == right => can_freeze(host, &shards[at]),
+        _ => Err(CommandError::NotNeighbors),
+    };
+    if let Err(error) = checked {
+        return refuse(host, write, error);
+    }
+    // The other replica may be another worker's, so it is read from the engine.
+    let search = host.begin_search(JobKind::Background, Wake::Nobody, move |rows| {
+        check(rows, &left, right, is_automatic)
+    });
+    shards[at].plan_merge(MergePlan::Checking(search, write));
+    // Wakes the replica if it is hibernating.
+    shards[at].mark_dirty(host);
+}
+
+fn refuse(host: &mut Host, write: NewWrite, error: CommandError) {
+    host.answer(write.waiter, Outcome::Done(Answer::Error(error)));
+}
+
+/// Checks whether a leader may freeze its shard now. It does not if the merge is likely to be rolled back, because
+/// requests would wait in vain.
+pub(crate) fn can_freeze(host: &Host, replica: &Replica) -> Result<(), CommandError> {
+    let of = replica.descriptor();
+    let members = &of.membership.members;
+    let is_behind = |id: ReplicaId| id != of.replica && is_pending(replica, id);
+    Err(if replica.is_merging() {
+        CommandError::MergeUnderWay
+    } else if replica.is_splitting() {
+        CommandError::SplitUnderWay
+    } else if !is_settled(&of.conf_state, &of.membership) {
+        CommandError::ChangeUnderWay
+    } else if members.iter().any(|(_, store)| !host.is_reachable(*store)) {
+        CommandError::StoreAway
+    } else if !host.knows(Feature::Merges)
+        || replica.lacks_space(host)
+        || members.iter().any(|(id, _)| is_behind(*id))
+    {
+        CommandError::NotReady
+    } else {
+        return Ok(());
+    })
+}
+
+/// Checks whether this store's replicas of two shards can be merged. Returns the right shard.
+fn check(
+    view: &dyn View,
+    left: &Descriptor,
+    right: ShardId,
+    is_automatic: bool,
+) -> Result<Result<MergeSide, CommandError>, EngineError> {
+    let Some(right) = Descriptor::load(view, right)?.filter(|right| !right.span.is_empty()) else {
+        return Ok(Err(CommandError::NotAligned));
+    };
+    Ok(Err(if !are_neighbors(left, &right) {
+        CommandError::NotNeighbors
+    } else if is_automatic && !right.merge_state.is_start_automatic {
+        CommandError::ShardChanged
+    } else if right.frozen().is_some() {
+        CommandError::MergeUnderWay
+    } else if !is_settled(&right.conf_state, &right.membership)
+        || stores_of(&left.membership.members) != stores_of(&right.membership.members)
+    {
+        CommandError::NotAligned
+    } else if !is_at_rest(view, left)? || !is_at_rest(view, &right)? {
+        CommandError::NotReady
+    } else if smaller(view, (left, &right), MERGE_BYTES_MAX)?.is_none() {
+        CommandError::TooLargeToMerge
+    } else {
+        return Ok(Ok(side_of(&right)));
+    }))
+}
+
+/// Asks for ids once the check has passed, and drops a plan whose leader or request has ended.
+pub(crate) fn plan_tick(host: &mut Host, replica: &mut Replica, times: Times) -> Result<(), StoreError> {
+    let Some((plan, still_leads)) = replica.take_merge_plan() else {
+        return Ok(());
+    };
+    match plan {
+        MergePlan::Checking(_, write) | MergePlan::AwaitingIds(_, write)
+            if !still_leads || write.deadline_us <= times.mono_us =>
+        {
+            host.answer(write.waiter.retrying(write.request), Outcome::Busy);
+        }
+        _ if !still_leads => {}
+        MergePlan::Checking(mut search, write) => match search.take()? {
+            None => replica.plan_merge(MergePlan::Checking(search, write)),
+            Some(Err(error)) => refuse(host, write, error),
+            Some(Ok(right)) => {
+                let of = replica.descriptor();
+                let count = 1 + of.membership.members.len() as u32;
+                host.actions
+                    .ask_controller(ControlCommand::AllocateIds { count }, Purpose::Merge(of.shard));
+                replica.plan_merge(MergePlan::AwaitingIds(right, write));
+            }
+        },
+        // The entry has timed out in the sequencer, or Raft has refused it.
+        MergePlan::Freezing if !replica.has_writes() && !replica.may_release() => {}
+        plan => replica.plan_merge(plan),
+    }
+    Ok(())
+}
+
+/// Takes the controller's answer, and freezes the shard if the merge is still wanted.
+pub(crate) fn ids_for_merge(host: &mut Host, replica: &mut Replica, times: Times, answer: &Answer) {
+    let (right, write) = match replica.take_merge_plan() {
+        Some((MergePlan::AwaitingIds(right, write), true)) => (right, write),
+        Some((plan, true)) => return replica.plan_merge(plan),
+        Some((plan, false)) => return end_plan(host, plan, Outcome::Busy),
+        None => return,
+    };
+    let of = replica.descriptor();
+    // The answer may be for an earlier request, and so be lower than the id of a newer neighbor.
+    let first = match answer {
+        Answer::Int(first) if *first as u64 > of.shard.max(right.shard).0 => *first as u64,
+        _ => return refuse(host, write, CommandError::WrongIds),
+    };
+    if of.span.end() != right.span.start() {
+        return refuse(host, write, CommandError::NotNeighbors);
+    }
+    if let Err(error) = can_freeze(host, replica) {
+        return refuse(host, write, error);
+    }
+    let stores = stores_of(&of.membership.members);
+    let merge = Merge {
+        left: side_of(of),
+        right,
+        merged: ShardId(first),
+        replicas: (first + 1..).map(ReplicaId).zip(stores).collect(),
+    };
+    freeze(host, replica, times, merge, write);
+}
+
+/// Proposes to freeze a shard. Like a split, that waits for locked slots (C1) and for messages in flight (E12).
+pub(crate) fn freeze(host: &mut Host, replica: &mut Replica, times: Times, merge: Merge, write: NewWrite) {
+    replica.plan_merge(MergePlan::Freezing);
+    replica.take_or_queue_write(
+        host,
+        times,
+        Op::Merge(MergeStep::Freeze(Box::new(merge))),
+        None,
+        write,
+    );
+}
+
+/// Gives up the merge that a leader is driving, and answers its request.
+pub(crate) fn drop_merge_plan(host: &mut Host, replica: &mut Replica, outcome: Outcome) {
+    if let Some((plan, _)) = replica.take_merge_plan() {
+        end_plan(host, plan, outcome);
+    }
+}
+
+fn end_plan(host: &mut Host, plan: MergePlan, outcome: Outcome) {
+    if let MergePlan::Checking(_, write) | MergePlan::AwaitingIds(_, write) = plan {
+        host.answer(write.waiter.retrying(write.request), outcome);
+    }
+}

@@ -1,0 +1,106 @@
+//! Joins the rows of two neighboring shards (rules F).
+//!
+//! Two shards that come from a split still share a data space (key prefix), and nothing is copied. After a flush or a
+//! snapshot they do not, and the smaller one's data is copied into the other's space. Each store decides that for
+//! itself, since spaces are local to it.
+//!
+//! The rules are listed in `docs/internals/rules.md`.
+
+use quorate_model_common::layout::{HEADER_BYTES, prefix_of};
+use quorate_model_common::{Txn, sessions};
+use quorate_model_redis::encodings::Stage;
+use quorate_model_redis::{self as kv, Generations, key_stats};
+use quorate_proto::SessionTotals;
+use quorate_storage::engine::{EngineError, View};
+
+use super::ordered::{self, shard_of};
+use super::prepared;
+use super::rows::data_ranges;
+use crate::records::descriptor::Descriptor;
+
+/// The bytes that are read of each shard before the two are first compared.
+const FIRST_LIMIT_BYTES: u64 = 16 << 10;
+
+/// Whether the right shard begins where the left one ends, in a key space that can have several shards.
+pub(crate) fn are_neighbors(left: &Descriptor, right: &Descriptor) -> bool {
+    let can_merge = |of: &Descriptor| !of.span.is_empty() && of.span.as_unsplittable().is_none();
+    can_merge(left)
+        && can_merge(right)
+        && left.span.key_space() == right.span.key_space()
+        && left.span.end() == right.span.start()
+}
+
+/// Whether a shard has no work in progress whose state could not be joined with another shard's: a prepared cross-shard
+/// batch (C6), the first count of its keys, or their conversion to new encodings.
+pub(crate) fn is_at_rest(view: &dyn View, of: &Descriptor) -> Result<bool, EngineError> {
+    Ok(of.span.key_space().is_some()
+        || prepared::load(view, of)?.is_none()
+            && key_stats::is_complete(view, of.spaces())?
+            && Generations::new(of.sessions).stage(&Txn::new(view))? == Stage::Converted)
+}
+
+/// The bytes of a shard's data, or `None` if they exceed `limit`.
+fn bytes_within(view: &dyn View, of: &Descriptor, limit: u64) -> Result<Option<u64>, EngineError> {
+    let mut bytes = 0;
+    for (start, end) in data_ranges(of) {
+        for pair in view.scan(&start, &end) {
+            let (key, value) = pair?;
+            bytes += (key.len() + value.len()) as u64;
+            if bytes > limit {
+                return Ok(None);
+            }
+        }
+    }
+    Ok(Some(bytes))
+}
+
+/// The shard with less data, unless both have more than `bytes_max`. The work is proportional to its size.
+pub(crate) fn smaller<'a>(
+    view: &dyn View,
+    (left, right): (&'a Descriptor, &'a Descriptor),
+    bytes_max: u64,
+) -> Result<Option<&'a Descriptor>, EngineError> {
+    let mut limit = FIRST_LIMIT_BYTES.min(bytes_max);
+    loop {
+        let of_right = bytes_within(view, right, limit)?;
+        match (bytes_within(view, left, of_right.unwrap_or(limit))?, of_right) {
+            (Some(_), _) => return Ok(Some(left)),
+            (None, Some(_)) => return Ok(Some(right)),
+            (None, None) if limit == bytes_max => return Ok(None),
+            (None, None) => limit = limit.saturating_mul(4).min(bytes_max),
+        }
+    }
+}
+
+/// Writes the rows of `merged`, which has the session space of `left`. Returns the totals of its sessions.
+pub(crate) fn join(
+    txn: &mut Txn<'_>,
+    view: &dyn View,
+    (left, right): (&Descriptor, &Descriptor),
+    merged: &Descriptor,
+) -> Result<SessionTotals, EngineError> {
+    let totals = sessions::unite(txn, view, (left.sessions, right.sessions))?;
+    sessions::put_totals(txn, merged.sessions, &totals);
+
+    let mut moved = [left, right].into_iter().filter(|of| of.space != merged.space);
+    if merged.span.key_space().is_some() {
+        let prefix = prefix_of(quorate_model_ordered::KIND, merged.space);
+        for (start, end) in moved.flat_map(|of| ordered::ranges(of.space, &of.span)) {
+            for pair in view.scan(&start, &end) {
+                let (key, value) = pair?;
+                txn.put([&prefix, &key[HEADER_BYTES..]].concat(), value);
+            }
+        }
+        let [left, right] = [left, right].map(|of| quorate_model_ordered::Shard {
+            space: merged.space,
+            ..shard_of(of)
+        });
+        quorate_model_ordered::merge(txn, left, right)?;
+    } else {
+        moved.try_for_each(|of| kv::copy_slots(txn, view, of.spaces(), merged.space))?;
+        key_stats::merge(txn, merged.spaces(), &left.span.slots(), &right.span.slots())?;
+        let last = Generations::new(right.sessions).last(txn)?;
+        Generations::new(merged.sessions).raise(txn, last)?;
+    }
+    Ok(totals)
+}

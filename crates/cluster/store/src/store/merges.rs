@@ -1,0 +1,323 @@
+//! Decides a merge whose left shard is frozen, and ends the replicas of shards that were merged (rules F).
+//! `membership::merge` describes the protocol.
+//!
+//! A replica needs no entry to learn that its shard has ended. The existence of a shard that replaces it is proof enough,
+//! and the routing table collects the reports of all shards.
+//!
+//! The rules are listed in `docs/internals/rules.md`.
+
+use quorate_proto::{Feature, Merge, MergeBody, MergeMessage, MergeStep, Op, PeerMessage, ShardInfo};
+use quorate_storage::StoreId;
+
+use super::Store;
+use super::pubsub::progress;
+use crate::error::StoreError;
+use crate::membership::lifecycle::take_out;
+use crate::membership::merge::{can_freeze, freeze, plan_tick};
+use crate::model::EndedLog;
+use crate::pending::waiters::NewWrite;
+use crate::pending::waiting::Interruption;
+use crate::records::descriptor::{FIRST, members_only};
+use crate::replica::merge::{Gathered, MergePlan, fits};
+use crate::time::Times;
+use crate::workers::notes::{Note, Part};
+
+/// Election timeouts for which the left leader waits until all replicas are ready.
+const GATHER_TIMEOUTS: u64 = 2;
+/// Ticks between two questions of the right leader about the left shard.
+const ASK_TICKS: u64 = 10;
+/// The logs of merged shards may take the memory for a store's logs divided by this.
+const ENDED_LOGS_DIVISOR: u64 = 4;
+
+/// Deciding.
+impl Store {
+    /// Takes the next step of a replica that is merging.
+    pub(super) fn merge_tick(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
+        plan_tick(&mut self.host, &mut self.shards[at], times)?;
+        self.drive_merge(times, at);
+        Ok(())
+    }
+
+    /// Called once a step of a merge is written to the engine.
+    #[cold]
+    pub(super) fn merge_step_applied(&mut self, times: Times, at: usize, is_rollback: bool) {
+        let (host, shards) = (&mut self.host, &mut self.shards);
+        let shard = shards[at].descriptor().shard;
+        host.registry().lock().written(shards[at].descriptor());
+        host.routes_changed();
+        if shards[at].descriptor().frozen().is_some() {
+            host.durability.request();
+            shards[at].with_sequencer(host, |sequencer, _, _| sequencer.interrupt(Interruption::Split));
+            return self.drive_merge(times, at);
+        }
+        if is_rollback {
+            host.counters.merges_rolled_back += 1;
+            shards[at].reset_background_writes();
+        }
+        shards.refresh();
+        shards.tell_non_members(host, at);
+        self.requests.leader_became_known(host, shards, shard);
+    }
+
+    /// Does what is due for a replica, if it is frozen.
+    fn drive_merge(&mut self, times: Times, at: usize) {
+        let replica = &self.shards[at];
+        let Some(frozen) = replica.descriptor().frozen() else {
+            return;
+        };
+        let merge = frozen.merge.clone();
+        if frozen.is_decided {
+            self.announce(at, &merge, frozen.stamp_ms);
+        } else if !replica.serves() || replica.applied().term != replica.raft.term() {
+            // Only a leader that has applied all earlier entries knows that the merge is still open.
+        } else if merge.left.shard == replica.descriptor().shard {
+            self.gather(times, at, &merge);
+        } else if self.shards.version_of(merge.left.shard) > merge.left.epoch.version {
+            self.decide(times, at, MergeStep::Rollback(merge.merged));
+        } else if self.host.ticks().is_multiple_of(ASK_TICKS) {
+            // The left shard may have rolled back and left this store, unnoticed.
+            for store in Vec::from_iter(self.host.peers.all_up()) {
+                self.host.send((
+                    store,
+                    PeerMessage::ShardQuery {
+                        shard: merge.left.shard,
+                    },
+                ));
+            }
+        }
+    }
+
+    /// Asks all replicas of both shards whether they are ready, or gives up waiting for them.
+    fn gather(&mut self, times: Times, at: usize, merge: &Merge) {
+        let (host, replica) = (&self.host, &mut self.shards[at]);
+        let since_tick = match replica.take_merge_plan() {
+            Some((MergePlan::Gathering(gathered), true)) => {
+                let since_tick = gathered.since_tick;
+                replica.plan_merge(MergePlan::Gathering(gathered));
+                since_tick
+            }
+            Some((plan @ MergePlan::Deciding(_), true)) => {
+                replica.plan_merge(plan);
+                // If Raft has refused the entry, a rollback is as good. Otherwise it comes too late to count.
+                return self.decide(times, at, MergeStep::Rollback(merge.merged));
+            }
+            _ => {
+                let since_tick = host.ticks();
+                replica.plan_merge(MergePlan::Gathering(Gathered {
+                    since_tick,
+                    ..Gathered::default()
+                }));
+                since_tick
+            }
+        };
+        let is_late = host.ticks() > since_tick + GATHER_TIMEOUTS * u64::from(host.options.election_ticks);
+        if is_late || merge.replicas.iter().any(|(_, store)| !host.is_reachable(*store)) {
+            return self.decide(times, at, MergeStep::Rollback(merge.merged));
+        }
+        for (_, store) in &merge.replicas {
+            for to in [merge.left.shard, merge.right.shard] {
+                let (merge, body) = (merge.clone(), MergeBody::Prepare);
+                self.send_merge_message(times, *store, MergeMessage { merge, to, body });
+            }
+        }
+    }
+
+    /// Proposes to commit or roll back, unless one of the two was proposed within an election timeout.
+    fn decide(&mut self, times: Times, at: usize, step: MergeStep) {
+        let (host, replica) = (&mut self.host, &mut self.shards[at]);
+        let tick = match replica.take_merge_plan() {
+            Some((MergePlan::Deciding(tick), true))
+                if host.ticks() < tick + u64::from(host.options.election_ticks) =>
+            {
+                tick
+            }
+            _ => {
+                replica.take_own_write(host, times, Op::Merge(step));
+                host.ticks()
+            }
+        };
+        replica.plan_merge(MergePlan::Deciding(tick));
+    }
+
+    fn send_merge_message(&mut self, times: Times, to: StoreId, message: MergeMessage) {
+        if to == self.host.id() && self.host.worker().has(message.to) {
+            self.take_merge_message(times, to, message);
+        } else {
+            self.host.pass(to, PeerMessage::Merge(Box::new(message)));
+        }
+    }
+
+    pub(super) fn take_merge_message(&mut self, times: Times, from: StoreId, message: MergeMessage) {
+        let MergeMessage { merge, to, body } = message;
+        let Some(at) = self.shards.find(to) else {
+            return;
+        };
+        let replica = &mut self.shards[at];
+        let is_frozen = replica
+            .descriptor()
+            .frozen()
+            .is_some_and(|frozen| frozen.merge == merge);
+        let answer = match body {
+            MergeBody::Prepare if is_frozen => self.readiness(at, &merge),
+            MergeBody::Prepare if to == merge.right.shard => self.freeze_right(times, at, &merge),
+            MergeBody::Prepare => None,
+            MergeBody::Ready { .. } | MergeBody::Refused => {
+                let Some(gathered) = replica.gathered().filter(|_| is_frozen) else {
+                    return;
+                };
+                let MergeBody::Ready { shard, leads } = body else {
+                    return self.decide(times, at, MergeStep::Rollback(merge.merged));
+                };
+                gathered.replicas.insert((shard, from));
+                gathered.leaders.extend(leads.then_some(shard));
+                if gathered.replicas.len() == 2 * merge.replicas.len() && gathered.leaders.len() == 2 {
+                    self.decide(times, at, MergeStep::Commit(merge.merged));
+                }
+                None
+            }
+        };
+        if let Some(body) = answer {
+            let to = merge.left.shard;
+            self.send_merge_message(times, from, MergeMessage { merge, to, body });
+        }
+    }
+
+    /// Freezes the right shard if this replica leads it, or returns the refusal.
+    fn freeze_right(&mut self, times: Times, at: usize, merge: &Merge) -> Option<MergeBody> {
+        let (host, replica) = (&mut self.host, &mut self.shards[at]);
+        if !replica.serves() || replica.is_changing_span() || !host.knows(Feature::Merges) {
+            return None;
+        }
+        if !fits(replica.descriptor(), merge) || can_freeze(host, replica).is_err() {
+            return Some(MergeBody::Refused);
+        }
+        freeze(host, replica, times, merge.clone(), NewWrite::own());
+        None
+    }
+
+    /// F2: a frozen replica is ready once no crash can thaw it, and nothing would delay its part of the merge.
+    fn readiness(&mut self, at: usize, merge: &Merge) -> Option<MergeBody> {
+        let (host, replica) = (&mut self.host, &self.shards[at]);
+        let of = replica.descriptor();
+        if replica.durable_index() < of.frozen()?.index {
+            host.durability.request();
+            return None;
+        }
+        let other = if of.shard == merge.left.shard {
+            &merge.right
+        } else {
+            &merge.left
+        };
+        let is_copied = self
+            .shards
+            .descriptor_of(other.shard)
+            .is_none_or(|other| other.space != of.space);
+        let pubsub = &mut self.services.pubsub;
+        if replica.is_being_rebuilt()
+            || is_copied && host.spaces.undeleted.has(of.space)
+            || !pubsub.receipts.is_settled(of.shard)
+        {
+            return None;
+        }
+        let leads = replica.serves() && replica.applied().term == replica.raft.term();
+        if let Some(progress) = progress(replica, true).filter(|_| leads) {
+            pubsub.hand_over(host, progress);
+        }
+        Some(MergeBody::Ready {
+            shard: of.shard,
+            leads,
+        })
+    }
+}
+
+/// Ending.
+impl Store {
+    /// Reports the new shard of a decided merge to all workers and, from the left leader, to the other stores.
+    fn announce(&mut self, at: usize, merge: &Merge, session_ms: u64) {
+        let info = ShardInfo {
+            shard: merge.merged,
+            span: merge.span(),
+            epoch: merge.epoch(),
+            membership: members_only(merge.replicas.clone()),
+            leader: None,
+            term: FIRST.1,
+            session_ms,
+        };
+        let (host, message) = (&mut self.host, PeerMessage::ShardInfo(info.clone()));
+        if self.shards[at].is_leader() {
+            for store in Vec::from_iter(host.peers.all_up()) {
+                host.send((store, message.clone()));
+            }
+        }
+        host.team.tell_all(Note::Peer {
+            from: host.id(),
+            message,
+        });
+        self.shards.take_report(info);
+        self.end_replaced();
+    }
+
+    /// Ends the replicas whose shards were merged.
+    pub(super) fn end_replaced(&mut self) {
+        for (of, successor) in self.shards.replaced() {
+            let mut registry = self.host.registry().lock();
+            if let Some(frozen) = of
+                .frozen()
+                .filter(|frozen| frozen.merge.merged == successor.shard)
+            {
+                registry.begin_merge(&frozen.merge);
+            }
+            // F3: until the new shard has had a leader, it may need this store's state.
+            let may_end = registry.is_merging(of.shard) || successor.leader.is_some();
+            drop(registry);
+            if may_end {
+                self.host.actions.remove_replica(of.shard, of.ended());
+            }
+        }
+    }
+
+    /// Stops a replica that this store is merging, and passes it to the worker of the new shard.
+    pub(super) fn retire(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
+        let host = &mut self.host;
+        let Some(merged) = self.shards[at]
+            .descriptor()
+            .frozen()
+            .map(|frozen| frozen.merge.merged)
+        else {
+            // It is an empty replica of the new shard, which the merge is about to replace.
+            return Ok(());
+        };
+        let mut replica = take_out(host, &mut self.shards, at);
+        if self.control.copies.archive.is_some()
+            && let Some(log) = EndedLog::of(&replica.lend().1, times.wall_ms)
+        {
+            let bytes_max = host.options.log_retention_store_bytes / ENDED_LOGS_DIVISOR;
+            self.services
+                .ended_logs
+                .lock()
+                .add(log, bytes_max.saturating_mul(host.worker().count as u64));
+        }
+        host.routes_changed();
+        let part = Part {
+            descriptor: replica.descriptor().clone(),
+            has_led: replica.is_leader(),
+        };
+        if host.worker().has(merged) {
+            return self.take_part(part);
+        }
+        host.team
+            .tell(host.worker().of(merged), Note::Part(Box::new(part)));
+        Ok(())
+    }
+
+    pub(super) fn take_part(&mut self, part: Part) -> Result<(), StoreError> {
+        if let Some(merged) = part.descriptor.frozen().map(|frozen| frozen.merge.merged) {
+            self.assemblies.add(merged, part);
+        }
+        self.assemble()
+    }
+
+    pub(super) fn assemble(&mut self) -> Result<(), StoreError> {
+        self.assemblies.advance(&mut self.host, &mut self.shards)
+    }
+}

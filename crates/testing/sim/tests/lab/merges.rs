@@ -1,0 +1,400 @@
+//! Scenarios about merges of shards (rules F in docs/internals/rules.md).
+
+use quorate_proto::ordered::OrderedWrite;
+use quorate_proto::{Answer, CommandError, Feature, KeySpace, Manage, MergeBody, PeerMessage};
+use quorate_sim::script::{MILLISECOND, MessageKind, Verdict};
+use quorate_sim::{Call, Retry, SECOND, Setup, Violation, World};
+use quorate_storage::ShardId;
+use quorate_store::ClientOutcome;
+
+use super::key_spaces;
+use super::support::{change, close};
+
+const PATIENCE_US: u64 = 30 * SECOND;
+const KEYS: usize = 12;
+
+/// A cluster whose two shards are on all of its three nodes.
+fn two_shards(seed: u64, workers: usize) -> Result<World, Violation> {
+    let mut setup = Setup::new(3).shards(2).seed(seed);
+    setup.plan.workers = vec![workers];
+    setup.plan.net.wire = true;
+    ready(setup)
+}
+
+fn ready(setup: Setup) -> Result<World, Violation> {
+    let mut world = setup.start();
+    let has_switched = |world: &World| (0..world.node_count()).all(|node| world.knows(node, Feature::Merges));
+    world.wait_until("the version rises", PATIENCE_US, has_switched)?;
+    Ok(world)
+}
+
+/// Asks for a merge once.
+fn ask_to_merge(
+    world: &mut World,
+    left: u64,
+    right: u64,
+    is_automatic: bool,
+) -> Result<Option<Answer>, Violation> {
+    let (leader, right) = (world.await_leader(left)?, ShardId(right));
+    let id = world.wish(leader, left, Manage::Merge { right, is_automatic });
+    world.wait_until("the merge is answered", PATIENCE_US, |world| {
+        world.told(id).is_some()
+    })?;
+    Ok(match world.told(id) {
+        Some(ClientOutcome::Done(answer)) => Some(answer.clone()),
+        _ => None,
+    })
+}
+
+/// Asks for a merge until the left shard is frozen.
+fn begin_merge(world: &mut World, left: u64, right: u64) -> Result<(), Violation> {
+    for _ in 0..100 {
+        if ask_to_merge(world, left, right, false)? == Some(Answer::Ok) {
+            return Ok(());
+        }
+        world.run_for(100 * MILLISECOND)?;
+    }
+    panic!("shard {left} does not freeze")
+}
+
+fn is_any_frozen(world: &World) -> bool {
+    (0..world.node_count()).any(|node| world.status(node).iter().any(|replica| replica.frozen))
+}
+
+/// Merges two shards, if need be in several attempts. Returns the new one.
+fn merge(world: &mut World, left: u64, right: u64) -> Result<u64, Violation> {
+    loop {
+        world.wait_until("no shard is frozen", PATIENCE_US, |world| !is_any_frozen(world))?;
+        // A store has neither replica while it builds the new one.
+        let is_there = |world: &World| !world.shards().contains(&left) || world.leader_of(left).is_some();
+        world.wait_until("the merge has ended", PATIENCE_US, is_there)?;
+        if !world.shards().contains(&left) {
+            return Ok(*world.shards().last().expect("the new shard has the highest id"));
+        }
+        begin_merge(world, left, right)?;
+    }
+}
+
+fn append_to_all(world: &mut World, value: &str) -> Result<(), Violation> {
+    let client = world.client(value);
+    for n in 0..KEYS {
+        let append = Call::append(format!("k{n}"), value).within_ms(60_000);
+        assert!(world.ask(client, append)?.is_done());
+    }
+    Ok(())
+}
+
+fn assert_all_are(world: &mut World, value: &str) -> Result<(), Violation> {
+    let client = world.client("reader");
+    for n in 0..KEYS {
+        let found = world.ask(client, Call::get(format!("k{n}")).within_ms(60_000))?;
+        assert_eq!(found.bytes(), Some(value.as_bytes()), "k{n}");
+    }
+    Ok(())
+}
+
+/// The first shards have different data spaces, so every store copies one. After the split the halves share theirs.
+fn merged_shards_keep_their_keys_and_can_be_split_and_merged_again(seed: u64) -> Result<(), Violation> {
+    let mut world = two_shards(seed, 3)?;
+    append_to_all(&mut world, "a")?;
+    let merged = merge(&mut world, 1, 2)?;
+    assert_eq!(
+        (world.shards(), world.slots_of(merged)),
+        (&[0, merged][..], (0, 16_384))
+    );
+    append_to_all(&mut world, "b")?;
+
+    let leader = world.await_leader(merged)?;
+    world.wish(
+        leader,
+        merged,
+        Manage::Split {
+            slot: Some(5_000),
+            ids: None,
+        },
+    );
+    world.wait_until("the shard is split", PATIENCE_US, |world| {
+        world.shards().len() == 3
+    })?;
+    append_to_all(&mut world, "c")?;
+    let child = world.shards()[2];
+    merge(&mut world, merged, child)?;
+    assert_all_are(&mut world, "abc")?;
+    close(world)
+}
+
+/// F5. The writes are sent again to a shard that never ran them.
+fn a_write_that_is_repeated_after_a_merge_gets_its_first_answer(seed: u64) -> Result<(), Violation> {
+    let mut world = two_shards(seed, 1)?;
+    let (client, session) = (world.client("a"), world.open_session());
+    let write = |n: usize| {
+        let append = Call::append(format!("k{n}"), "x").retry(Retry::Always);
+        append.session(session.write(n as u64 + 1, 1)).within_ms(60_000)
+    };
+    for n in 0..KEYS {
+        assert_eq!(world.ask(client, write(n))?.answer(), Some(&Answer::Int(1)));
+    }
+    merge(&mut world, 1, 2)?;
+    for n in 0..KEYS {
+        assert_eq!(world.ask(client, write(n))?.answer(), Some(&Answer::Int(1)));
+    }
+    assert_all_are(&mut world, "x")?;
+    close(world)
+}
+
+/// The steps of a merge, as a node shows them.
+const STEPS: [fn(&World, usize) -> bool; 4] = [
+    |world, node| world.replica(node, 1).is_some_and(|left| left.frozen),
+    |world, node| world.replica(node, 2).is_some_and(|right| right.frozen),
+    |world, node| world.replica(node, 1).is_none(),
+    |world, node| world.status(node).iter().any(|replica| replica.shard.0 > 2),
+];
+
+/// Hits the left leader or another node at each step, while clients write.
+fn strike_at_each_step(seed: u64, strike: fn(&mut World, usize)) -> Result<(), Violation> {
+    for (nth, has_come) in (seed..).zip(STEPS) {
+        let mut world = two_shards(seed, 1 + nth as usize / 2 % 2)?;
+        append_to_all(&mut world, "a")?;
+        begin_merge(&mut world, 1, 2)?;
+        let node = (world.await_leader(1)? + nth as usize % 2) % 3;
+        let client = world.client("b");
+        let calls = Vec::from_iter((0..KEYS).map(|n| {
+            let append = Call::append(format!("k{n}"), "b").retry(Retry::Always);
+            let session = world.open_session().next_write();
+            world.begin(client, append.session(session).within_ms(60_000))
+        }));
+        world.wait_until("the step comes", PATIENCE_US, |world| has_come(world, node))?;
+        strike(&mut world, node);
+        world.run_for(2 * SECOND)?;
+        world.heal_network();
+        world.start_all();
+        for call in calls {
+            assert!(world.finish(call)?.is_done());
+        }
+        merge(&mut world, 1, 2)?;
+        assert_all_are(&mut world, "ab")?;
+        close(world)?;
+    }
+    Ok(())
+}
+
+fn a_merge_outlasts_a_power_loss_everywhere_at_each_step(seed: u64) -> Result<(), Violation> {
+    strike_at_each_step(seed, |world, _| world.power_loss_everywhere())
+}
+
+fn a_merge_outlasts_a_crash_at_each_step(seed: u64) -> Result<(), Violation> {
+    strike_at_each_step(seed, World::crash_power)
+}
+
+fn a_merge_outlasts_a_partition_at_each_step(seed: u64) -> Result<(), Violation> {
+    strike_at_each_step(seed, World::isolate)
+}
+
+fn a_merge_outlasts_a_lost_engine_at_each_step(seed: u64) -> Result<(), Violation> {
+    strike_at_each_step(seed, |world, node| {
+        if !world.lose_engine(node) {
+            world.crash_power(node);
+        }
+    })
+}
+
+/// F2.
+fn a_merge_is_rolled_back_if_one_replica_is_not_ready(seed: u64) -> Result<(), Violation> {
+    let mut world = two_shards(seed, 1)?;
+    append_to_all(&mut world, "a")?;
+    let silent = (world.await_leader(1)? + 1) % 3;
+    let filter = world.filter(move |passing| match passing.message {
+        PeerMessage::Merge(message)
+            if passing.from == silent
+                && matches!(
+                    message.body,
+                    MergeBody::Ready {
+                        shard: ShardId(2),
+                        ..
+                    }
+                ) =>
+        {
+            Verdict::Drop
+        }
+        _ => Verdict::Pass,
+    });
+    begin_merge(&mut world, 1, 2)?;
+    append_to_all(&mut world, "b")?;
+    assert_eq!(world.shards(), [0, 1, 2]);
+    world.unfilter(filter);
+    merge(&mut world, 1, 2)?;
+    assert_all_are(&mut world, "ab")?;
+    close(world)
+}
+
+/// F3. The node learns of the merge only when the new shard has left it, and has compacted its log.
+fn a_store_that_has_missed_the_decision_ends_its_replicas(seed: u64) -> Result<(), Violation> {
+    let mut world = ready(Setup::new(4).shards(1).replicas(3).log_entries(4).seed(seed))?;
+    append_to_all(&mut world, "a")?;
+    let leader = world.await_leader(1)?;
+    world.wish(
+        leader,
+        1,
+        Manage::Split {
+            slot: Some(8_000),
+            ids: None,
+        },
+    );
+    world.wait_until("the shard is split", PATIENCE_US, |world| {
+        world.shards().len() == 3
+    })?;
+    let (right, holds) = (world.shards()[2], |world: &World, node| {
+        world.replica(node, 1).is_some()
+    });
+    let right_leader = world.await_leader(right)?;
+    let away = (0..4)
+        .find(|node| holds(&world, *node) && ![leader, right_leader].contains(node))
+        .expect("it has three");
+    let spare = (0..4).find(|node| !holds(&world, *node)).expect("it has three");
+
+    begin_merge(&mut world, 1, right)?;
+    world.wait_until("all are frozen", PATIENCE_US, |world| {
+        [1, right]
+            .iter()
+            .all(|shard| world.replica(away, *shard).is_some_and(|of| of.frozen))
+    })?;
+    let deaf = world.filter(move |passing| match passing.kind() {
+        MessageKind::Merge => Verdict::Pass,
+        _ if passing.to == away => Verdict::Drop,
+        _ => Verdict::Pass,
+    });
+    world.wait_until("the others merge", PATIENCE_US, |world| {
+        !world.shards().contains(&1)
+    })?;
+    let merged = world.shards()[1];
+    world.crash(away);
+    world.unfilter(deaf);
+    change(&mut world, merged, &[spare], &[away])?;
+    append_to_all(&mut world, "b")?;
+    world.start_all();
+    assert_all_are(&mut world, "ab")?;
+    close(world)
+}
+
+fn a_border_that_an_operator_has_asked_for_is_not_removed_automatically(seed: u64) -> Result<(), Violation> {
+    let mut setup = Setup::new(3).shards(1).seed(seed);
+    setup.plan.store.split_bytes = 1_500;
+    let mut world = ready(setup)?;
+    append_to_all(&mut world, &"a".repeat(150))?;
+    world.wait_until("the shard is split", PATIENCE_US, |world| {
+        world.shards().len() > 2
+    })?;
+    world.run_for(2 * SECOND)?;
+    let border = world.slots_of(1).1;
+    let right = *world
+        .shards()
+        .iter()
+        .find(|shard| world.slots_of(**shard).0 == border)
+        .expect("shard 1 is split");
+    let is_automatic = |world: &World, node| {
+        let of = world
+            .first_worker(node)
+            .and_then(|store| store.descriptor(ShardId(right)));
+        of.is_some_and(|of| of.merge_state.is_start_automatic)
+    };
+    assert!((0..3).all(|node| is_automatic(&world, node)));
+
+    let id = world.wish(
+        0,
+        right,
+        Manage::Split {
+            slot: Some(border),
+            ids: None,
+        },
+    );
+    world.wait_until("it is kept", PATIENCE_US, |world| {
+        (0..3).all(|node| !is_automatic(world, node)) && world.told(id).is_some()
+    })?;
+    assert_eq!(world.told(id), Some(&ClientOutcome::Done(Answer::Ok)));
+    assert_eq!(
+        ask_to_merge(&mut world, 1, right, true)?,
+        Some(Answer::Error(CommandError::ShardChanged))
+    );
+    assert_eq!(
+        ask_to_merge(&mut world, right, 1, false)?,
+        Some(Answer::Error(CommandError::NotNeighbors))
+    );
+    close(world)
+}
+
+fn a_hundred_emptied_regions_become_one(seed: u64) -> Result<(), Violation> {
+    let mut world = ready(Setup::new(3).shards(1).seed(seed))?;
+    for n in 0..100 {
+        key_spaces::ask(&mut world, 0, key_spaces::put(n))?;
+        assert_eq!(
+            key_spaces::ask(&mut world, 0, key_spaces::split(KeySpace::Raw, n))?,
+            Answer::Ok
+        );
+    }
+    for n in 1..100 {
+        let changes = vec![(key_spaces::key(n), None)];
+        key_spaces::ask(
+            &mut world,
+            0,
+            OrderedWrite::RawWrite {
+                column: key_spaces::COLUMN,
+                changes,
+            }
+            .into(),
+        )?;
+    }
+    assert_eq!(world.regions(0, KeySpace::Raw).len(), 101);
+    let until_us = world.now_us() + 4 * PATIENCE_US;
+    while let regions @ [_, _, ..] = &world.regions(0, KeySpace::Raw)[..] {
+        assert!(world.now_us() < until_us, "{} regions are left", regions.len());
+        for pair in regions.chunks_exact(2) {
+            world.wish(
+                0,
+                pair[0].shard.0,
+                Manage::Merge {
+                    right: pair[1].shard,
+                    is_automatic: false,
+                },
+            );
+        }
+        world.run_for(SECOND)?;
+    }
+    close(world)
+}
+
+/// Lists the scenes for the mutants' search, and makes a test of each.
+macro_rules! scenes {
+    ($($(#[$mark:meta])* $scene:ident,)+) => {
+        #[allow(dead_code, reason = "only the mutants' search uses it")]
+        pub(crate) const SCENES: &[fn(u64) -> Result<(), Violation>] = &[$($scene),+];
+
+        #[cfg(test)]
+        mod tests {
+            use super::super::support::{CLUSTER_SEEDS, row};
+            $(
+                #[test]
+                $(#[$mark])*
+                fn $scene() {
+                    row(stringify!($scene), CLUSTER_SEEDS, super::$scene);
+                }
+            )+
+        }
+    };
+}
+
+scenes! {
+    a_merge_outlasts_a_power_loss_everywhere_at_each_step,
+    #[ignore = "long"]
+    a_merge_outlasts_a_crash_at_each_step,
+    #[ignore = "long"]
+    a_merge_outlasts_a_partition_at_each_step,
+    #[ignore = "long"]
+    a_merge_outlasts_a_lost_engine_at_each_step,
+    merged_shards_keep_their_keys_and_can_be_split_and_merged_again,
+    a_write_that_is_repeated_after_a_merge_gets_its_first_answer,
+    a_merge_is_rolled_back_if_one_replica_is_not_ready,
+    a_store_that_has_missed_the_decision_ends_its_replicas,
+    a_border_that_an_operator_has_asked_for_is_not_removed_automatically,
+    #[ignore = "long"]
+    a_hundred_emptied_regions_become_one,
+}
