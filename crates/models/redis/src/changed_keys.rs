@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
-use crate::layout::{Databases, HEADER_BYTES, Space, unsharded};
+use crate::layout::{Databases, HEADER_BYTES, Space, tags, unsharded};
 use crate::txn::Txn;
 use crate::waits::{Changed, changed};
 
@@ -23,7 +23,8 @@ pub fn changed_keys(txn: &Txn<'_>, space: Space, rows: &[Bytes]) -> Result<Optio
     // Script sources, and the keys of a flushed database that a sweep removes, belong to no database.
     let database_of = |row: &Bytes| {
         let generation = u64::from_be_bytes(*row.get(HEADER_BYTES..)?.first_chunk()?);
-        databases.as_ref()?.under(generation)
+        let dedicated = Some(tags::of(generation)).filter(|tag| *tag > 0);
+        dedicated.or(databases.as_ref()?.under(generation))
     };
     let mut keys = Vec::new();
     for row in rows {

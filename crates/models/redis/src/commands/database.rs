@@ -1,11 +1,11 @@
 //! Commands on whole databases, and between databases. Database 0 is sharded, so it can take part only at the
-//! cross-shard coordinator.
+//! cross-shard coordinator. So can a database with a dedicated shard, together with any other.
 
 use quorate_proto::ReplyWriter;
 
 use super::{Args, Done, Failure, Function, Stop, commands};
 use crate::keys::{Class, Keys};
-use crate::layout::{DATABASES, Databases};
+use crate::layout::DATABASES;
 use crate::text::integer;
 
 commands! {
@@ -89,8 +89,8 @@ fn check_all_in_view(keys: &Keys<'_, '_>) -> Result<(), Failure> {
     if keys.spans_shards { Ok(()) } else { Err(SHARDED) }
 }
 
-fn check_same_shard(keys: &Keys<'_, '_>, one: u8, other: u8) -> Done {
-    if one != other {
+fn check_reachable(keys: &Keys<'_, '_>, one: u8, other: u8) -> Done {
+    if one != other && !keys.reaches_dedicated {
         let databases = keys.databases()?;
         if !databases.has(one) || !databases.has(other) {
             return Err(DEDICATED.into());
@@ -102,7 +102,7 @@ fn check_same_shard(keys: &Keys<'_, '_>, one: u8, other: u8) -> Done {
 /// `SELECT index`
 fn select(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     let to = database(args, 1, Failure::NOT_AN_INTEGER)?.ok_or(OUT_OF_RANGE)?;
-    check_same_shard(keys, keys.database, to)?;
+    check_reachable(keys, keys.database, to)?;
     check_all_in_view(keys)?;
     keys.enter(to)?;
     reply.ok();
@@ -113,7 +113,15 @@ fn select(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
 fn flush_all(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     check_flush(args)?;
     check_all_in_view(keys)?;
-    flush_all_but(keys, 0, reply)
+    if !keys.reaches_dedicated {
+        return flush_all_but(keys, 0, reply);
+    }
+    // Goes on after a miss, so that one pass finds those of all databases.
+    let flushes = (1..DATABASES).map(|database| keys.flush_database(database));
+    flushes.fold(Ok(()), Result::and)?;
+    keys.flush_sharded()?;
+    reply.ok();
+    Ok(())
 }
 
 fn flush_the_rest(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
@@ -142,7 +150,7 @@ fn flush(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
         reply.ok();
         return Ok(());
     }
-    let mut databases = Databases::load(keys.txn, keys.generations.space())?;
+    let mut databases = keys.table_of(selected)?;
     databases.flush(keys.txn, keys.generations, selected)?;
     keys.location = databases.location(selected);
     reply.ok();
@@ -155,16 +163,18 @@ fn swap(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
     let other = database(args, 2, Failure::new("ERR invalid second DB index"))?;
     let (one, other) = (one.ok_or(OUT_OF_RANGE)?, other.ok_or(OUT_OF_RANGE)?);
     if one != other {
-        check_same_shard(keys, one, other)?;
+        check_reachable(keys, one, other)?;
         // Sent from database 0, the command may have reached a shard that does not have the other databases.
         if one == 0 || other == 0 || keys.database == 0 && !keys.spans_shards {
             return Err(SHARDED.into());
         }
-        let mut databases = Databases::load(keys.txn, keys.generations.space())?;
-        databases.swap(keys.txn, one, other);
-        if keys.database > 0 {
-            keys.location = databases.location(keys.database);
+        let (mut databases, selected) = (keys.databases()?, keys.database);
+        if databases.has(one) && databases.has(other) {
+            databases.swap(keys.txn, one, other);
+        } else {
+            keys.swap_by_copying([one, other])?;
         }
+        keys.enter(selected)?;
     }
     reply.ok();
     Ok(())
@@ -177,10 +187,9 @@ fn move_key(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
     if from == to {
         return Err(Failure::SAME_OBJECT.into());
     }
-    check_same_shard(keys, from, to)?;
-    // Databases 1 to 15 share one range of element rows, so elements need not move between them.
-    let (copies, location) = (from == 0 || to == 0, keys.location);
-    if copies {
+    check_reachable(keys, from, to)?;
+    let (has_sharded, location) = (from == 0 || to == 0, keys.location);
+    if has_sharded {
         check_all_in_view(keys)?;
     }
     let Some(stored) = keys.find(key)? else {
@@ -189,6 +198,8 @@ fn move_key(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
     };
     keys.enter(to)?;
     let is_free = keys.find(key)?.is_none();
+    // The databases of one shard share a range of element rows, so elements need not move between them.
+    let copies = has_sharded || location.tag() != keys.location.tag();
     if is_free && copies {
         let copy = keys.copy_elements((location, key), key, &stored)?;
         keys.put_stored(key, &copy)?;
@@ -214,7 +225,7 @@ fn move_key(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -
 /// Parses and checks the target database of COPY.
 pub(super) fn copy_target(keys: &Keys<'_, '_>, args: &Args<'_>, at: usize) -> Result<u8, Stop> {
     let to = database(args, at, Failure::NOT_AN_INTEGER)?.ok_or(OUT_OF_RANGE)?;
-    check_same_shard(keys, keys.database, to)?;
+    check_reachable(keys, keys.database, to)?;
     if (keys.database == 0) != (to == 0) {
         check_all_in_view(keys)?;
     }

@@ -402,7 +402,7 @@ impl Attempt {
             effects
                 .publications
                 .iter()
-                .map(|sent| transaction.publisher_of(sent)),
+                .map(|sent| transaction.publisher_of(sent, effects.home)),
         );
         let rows = changes
             .iter()

@@ -11,6 +11,7 @@ use super::rows;
 use crate::collections::Tree;
 use crate::key_stats::CountRequest;
 use crate::keys::clocks::{ClockReading, Clocks};
+use crate::layout::tags;
 
 /// Everything that a batch has read under its locks. None of it can change while they are held.
 #[derive(Debug, Default)]
@@ -23,8 +24,10 @@ pub struct Fetched {
     pub(super) listed: BTreeMap<Bytes, Bytes>,
     /// The ranges whose rows are all known, as a map from start to end. No two are adjacent.
     ranges: BTreeMap<Bytes, Bytes>,
-    sessions: BTreeMap<(u128, u64, u32), Option<Outcome>>,
-    pub(super) verdicts: BTreeMap<WatchedKey, u128>,
+    /// This and `verdicts` are by the [tag](tags) of the shard that was asked. For a database with a dedicated shard,
+    /// the shard of slot 0 answers too.
+    sessions: BTreeMap<(u8, (u128, u64, u32)), Option<Outcome>>,
+    verdicts: BTreeMap<(u8, WatchedKey), u128>,
     /// No collection in a locked slot has a higher generation (the number in the keys of its rows).
     pub(super) generation: u64,
     pub(super) clocks: Clocks,
@@ -38,6 +41,7 @@ impl Fetched {
     /// Records a shard's answer to a request for these slots, or for all its slots if `None`.
     pub fn add(&mut self, slots: Option<&[u16]>, locked: LockedSlots, clock: ClockReading) {
         let span = locked.span.slots();
+        let tag = tags::of_slot(span.start);
         let is_new = |slot: &u16| span.contains(slot) && !self.slots.contains(slot);
         let has_new_slots =
             self.locked_shard(span.start).is_none() && slots.is_none_or(|slots| slots.iter().any(is_new));
@@ -59,9 +63,11 @@ impl Fetched {
             self.cover(range.start, range.end);
         }
         for (write, outcome) in locked.sessions {
-            self.sessions.insert(name_of(&write.session), outcome);
+            self.sessions.insert((tag, name_of(&write.session)), outcome);
         }
-        self.verdicts.extend(locked.watched);
+        for (watch, verdict) in locked.watched {
+            self.verdicts.insert((tag, watch), verdict);
+        }
         self.views.extend(locked.view);
     }
 
@@ -98,8 +104,12 @@ impl Fetched {
         }
     }
 
-    pub(super) fn earlier_outcome(&self, write: &SessionWrite) -> Option<&Option<Outcome>> {
-        self.sessions.get(&name_of(&write.session))
+    pub(super) fn earlier_outcome(&self, slot: u16, write: &SessionWrite) -> Option<&Option<Outcome>> {
+        self.sessions.get(&(tags::of_slot(slot), name_of(&write.session)))
+    }
+
+    pub(super) fn verdict(&self, slot: u16, watch: &WatchedKey) -> Option<u128> {
+        self.verdicts.get(&(tags::of_slot(slot), watch.clone())).copied()
     }
 
     /// The slots of the shard that has this slot, if all of them are locked.
@@ -126,8 +136,8 @@ impl Fetched {
                     fetched => break fetched.is_none(),
                 }
             },
-            Need::Session(_, write) => self.earlier_outcome(write).is_none(),
-            Need::Watch(watch) => !self.verdicts.contains_key(watch),
+            Need::Session(slot, write) => self.earlier_outcome(*slot, write).is_none(),
+            Need::Watch(slot, watch) => self.verdict(*slot, watch).is_none(),
             // Elements may be long, so one answer is enough for another pass.
             Need::Range(range) if range.is_descending => *self.known_before(&range.end) == range.end,
             Need::Range(range) if !range.omits_strings => *self.known_from(&range.start) == range.start,

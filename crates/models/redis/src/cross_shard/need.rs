@@ -9,7 +9,6 @@ use super::chain::Chain;
 use super::matching::Filter;
 use super::participant::slots_of_range;
 use super::rows;
-use crate::layout::{self, DATABASES_SLOT};
 
 /// The approximate overhead of a row, in memory or in a request.
 pub(super) const ROW_BYTES: usize = 96;
@@ -33,8 +32,8 @@ pub enum Need {
     Range(RowRange),
     /// Whether a write of an exactly-once session, whose answer is stored under this slot, has already run.
     Session(u16, SessionWrite),
-    /// Whether a watched key has changed.
-    Watch(WatchedKey),
+    /// Whether a watched key, whose shard has this slot, has changed.
+    Watch(u16, WatchedKey),
 }
 
 impl Need {
@@ -53,11 +52,12 @@ impl Need {
     #[must_use]
     pub fn slot(&self) -> u16 {
         match self {
-            Self::Slot(slot) | Self::Shards(Range { start: slot, .. }) | Self::Session(slot, _) => *slot,
+            Self::Slot(slot)
+            | Self::Shards(Range { start: slot, .. })
+            | Self::Session(slot, _)
+            | Self::Watch(slot, _) => *slot,
             Self::Row(row) | Self::Range(RowRange { start: row, .. }) => rows::slot_of(row),
             Self::Chain(chain) => rows::slot_of(&chain.row),
-            Self::Watch(watch) if watch.database == 0 => layout::slot_of(&watch.key),
-            Self::Watch(_) => DATABASES_SLOT,
         }
     }
 
@@ -111,7 +111,7 @@ impl Need {
                 request.sessions.push((*slot, *write));
                 0
             }
-            Self::Watch(watch) => {
+            Self::Watch(_, watch) => {
                 request.watched.push(watch.clone());
                 watch.key.len()
             }

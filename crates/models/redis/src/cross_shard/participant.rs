@@ -15,10 +15,12 @@ use quorate_storage::engine::{EngineError, Pairs, View};
 use super::matching::{Filter, real_name};
 use crate::key_stats::CountRequest;
 use crate::layout::{
-    COUNT, DATA, DATABASES_SLOT, ELEMENT, EXPIRY, GARBAGE, HEADER_BYTES, Kind, PREPARED, Space, Spaces,
-    Stored, prefix_of, range_of, slot_of, unsharded,
+    COUNT, DATA, ELEMENT, EXPIRY, GARBAGE, HEADER_BYTES, Kind, PREPARED, Space, Spaces, Stored, prefix_of,
+    range_of, slot_of, tags, unsharded,
 };
 use crate::text::glob::match_rows;
+
+pub use crate::layout::tags::untagged;
 
 /// The overhead charged per row, so that a byte budget also limits the number of small rows.
 const ROW_BYTES: usize = 64;
@@ -30,7 +32,9 @@ pub fn slot_of_row(row: &[u8]) -> Option<u16> {
     match *kind {
         DATA | ELEMENT | GARBAGE | COUNT => body.first_chunk().copied().map(u16::from_be_bytes),
         EXPIRY => body.get(size_of::<u64>()..).map(slot_of),
-        kind => unsharded::KINDS.contains(&kind).then_some(DATABASES_SLOT),
+        kind => unsharded::KINDS
+            .contains(&kind)
+            .then(|| tags::slot(tags::of_row(row))),
     }
 }
 
@@ -40,9 +44,8 @@ pub fn slots_of_range(range: &RowRange) -> Option<Range<u16>> {
     let (start, end) = (real_name(&range.start), real_name(&range.end));
     let kind = *start.first()?;
     if ![DATA, ELEMENT, GARBAGE].contains(&kind) {
-        return unsharded::KINDS
-            .contains(&kind)
-            .then_some(DATABASES_SLOT..DATABASES_SLOT + 1);
+        let slot = tags::slot(tags::of_row(start));
+        return unsharded::KINDS.contains(&kind).then_some(slot..slot + 1);
     }
     let slot_at =
         |bound: &[u8]| u16::from_be_bytes([1, 2].map(|at| bound.get(at).copied().unwrap_or(0))).min(SLOTS);
@@ -107,9 +110,10 @@ impl<'a> Fetcher<'a> {
         let mut found = Vec::with_capacity(rows.len());
         for row in rows {
             if slot_of_row(row).is_some_and(|slot| self.slots.contains(&slot)) {
-                let value = match CountRequest::of(row) {
+                let stored_as = untagged(row.clone());
+                let value = match CountRequest::of(&stored_as) {
                     Some(question) => question.answer(self.view, self.spaces, self.slots.clone())?,
-                    None => self.view.get(&self.engine_key(row[0], row))?,
+                    None => self.view.get(&self.engine_key(row[0], &stored_as))?,
                 };
                 if !self.takes(row.len() + value.as_ref().map_or(0, Bytes::len)) {
                     break;
@@ -131,7 +135,7 @@ impl<'a> Fetcher<'a> {
         };
         let (filter, _) = Filter::split(&asked.start);
         let (view, kind) = (self.view, start[0]);
-        let (from, to) = (self.engine_key(kind, &start), self.engine_key(kind, &end));
+        let [from, to] = [&start, &end].map(|bound| self.engine_key(kind, &untagged(bound.clone())));
         let pairs: Pairs<'_> = if to.strip_suffix(&[0]) == Some(&from[..]) {
             // A point lookup is much cheaper than a scan.
             Box::new(view.get(&from)?.map(|value| Ok((from.into(), value))).into_iter())
@@ -144,6 +148,7 @@ impl<'a> Fetcher<'a> {
         for (nth, pair) in pairs.enumerate() {
             let (key, mut value) = pair?;
             let row = Bytes::from([&[kind][..], &key[HEADER_BYTES..]].concat());
+            let row = tags::toggle_row(row, tags::of_slot(self.slots.start));
             if let Some(pattern) = filter.pattern() {
                 view.charge(match_rows(pattern, &row))?;
             }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use quorate_proto::{
-    Answer, CrossShard, Op, Outcome, PreparedAnswer, Publication, Reply, ReplyWriter, Run, Session,
+    Answer, CrossShard, Feature, Op, Outcome, PreparedAnswer, Publication, Reply, ReplyWriter, Run, Session,
     SessionRefusal, SessionWrite, WatchedKey, Work,
 };
 use quorate_request::{SLOTS, Unsplittable};
@@ -47,6 +47,8 @@ pub(super) struct Effects {
     pub(super) outcome: Outcome,
     pub(super) publications: Vec<Publication>,
     pub(super) answers: Vec<PreparedAnswer>,
+    /// See [`home_of`].
+    pub(super) home: u16,
 }
 
 impl Effects {
@@ -67,6 +69,7 @@ impl From<Outcome> for Effects {
             outcome,
             publications: Vec::new(),
             answers: Vec::new(),
+            home: DATABASES_SLOT,
         }
     }
 }
@@ -139,7 +142,7 @@ impl Transaction {
 
     /// The slot whose shard publishes a message. A message about a key must stay in order with that key's
     /// later changes.
-    pub(super) fn publisher_of(&self, publication: &Publication) -> u16 {
+    pub(super) fn publisher_of(&self, publication: &Publication, home: u16) -> u16 {
         match (publication, &self.work) {
             (
                 Publication::KeyEvent { database: 0, key, .. }
@@ -148,7 +151,7 @@ impl Transaction {
             )
             | (Publication::Read { key, .. }, Work::Run { database: 0, .. }) => slot_of(key),
             (Publication::KeyEvent { .. } | Publication::FieldEvent { .. } | Publication::Read { .. }, _) => {
-                DATABASES_SLOT
+                home
             }
             (Publication::Message { .. } | Publication::Overdue(_), work) => answer_slot(work),
         }
@@ -175,7 +178,8 @@ impl Transaction {
             } => {
                 needs.extend(run.keys.iter().map(|key| row_of(*database, key)));
                 for watch in watches(*watched_in, run) {
-                    needs.extend([row_of(*watched_in, &watch.key), Need::Watch(watch)]);
+                    let slot = slot_of_watch(&watch, DATABASES_SLOT);
+                    needs.extend([row_of(*watched_in, &watch.key), Need::Watch(slot, watch)]);
                 }
             }
             Work::Each(pairs) => needs.extend(pairs.iter().map(|(key, _)| row_of(0, key))),
@@ -199,6 +203,7 @@ impl Transaction {
         setting: Setting<'_>,
         runner: &mut dyn Runner,
     ) -> Result<Result<Effects, &'static str>, EngineError> {
+        let mut home = DATABASES_SLOT;
         let (answer, publications) = match (&self.work, self.settled(view, 0)?) {
             (Work::Each(pairs), _) => return self.write_each(txn, view, setting, pairs).map(Ok),
             (Work::Settle { .. }, Some(Outcome::Session(SessionRefusal::NeverRuns))) => {
@@ -223,9 +228,16 @@ impl Transaction {
                 // If a SELECT failed, the commands after it would run in the wrong database.
                 let selected = run.commands.iter().filter_map(|args| selected_by(args));
                 for database in [*database, *watched_in].into_iter().chain(selected) {
-                    if database > 0 && !Databases::load(txn, setting.spaces.sessions)?.has(database) {
+                    if setting.cluster_version < Feature::MovableDatabases.since()
+                        && database > 0
+                        && !Databases::load(txn, setting.spaces.sessions)?.has(database)
+                    {
                         return Ok(Err(crate::layout::databases::REFUSAL));
                     }
+                }
+                home = home_of(txn, *database)?;
+                if let Some(outcome) = earlier_outcome(view, self.write_at(home))? {
+                    return Ok(Ok(outcome.into()));
                 }
                 for nth in 1..self.writes.len() {
                     if self.settled(view, nth)?.is_some() {
@@ -240,15 +252,25 @@ impl Transaction {
                 }
             }
         };
+        let at_home = self.write_at(home).map(|(slot, write)| PreparedAnswer {
+            slot,
+            write,
+            answer: answer.clone(),
+        });
+        let answers = self.record(0, &answer).into_iter().chain(at_home);
         Ok(Ok(Effects {
             publications,
-            answers: Vec::from_iter(
-                self.record(0, &answer)
-                    .into_iter()
-                    .chain(self.record_steps(&answer)),
-            ),
+            home,
+            answers: answers.chain(self.record_steps(&answer)).collect(),
             outcome: Outcome::Done(answer),
         }))
+    }
+
+    /// The transaction's write in the session table of a dedicated shard, if `home` is one (C10). It is kept there as
+    /// well as at slot 0: a retry may go to that shard, and a question about the transaction does not name a database.
+    fn write_at(&self, home: u16) -> Option<(u16, SessionWrite)> {
+        let (_, write) = self.writes.first().filter(|_| home != DATABASES_SLOT)?;
+        Some((home, *write))
     }
 
     /// The answers of a gathered pipeline's steps that have run under ONCE.
@@ -278,13 +300,9 @@ impl Transaction {
         })
     }
 
-    /// The outcome of the `nth` write, if an earlier attempt has run it. A reconnaissance pass assumes that none has.
+    /// The outcome of the `nth` write, if an earlier attempt has run it.
     fn settled(&self, view: &PartialView<'_>, nth: usize) -> Result<Option<Outcome>, EngineError> {
-        let Some((slot, write)) = self.writes.get(nth).filter(|_| view.recent.is_none()) else {
-            return Ok(None);
-        };
-        let earlier_outcome = view.fetched.earlier_outcome(write).cloned();
-        earlier_outcome.ok_or_else(|| view.miss(Need::Session(*slot, *write)))
+        earlier_outcome(view, self.writes.get(nth).copied())
     }
 
     fn record(&self, nth: usize, answer: &Answer) -> Option<PreparedAnswer> {
@@ -309,7 +327,7 @@ impl Transaction {
             });
         }
         let mut generations = Generations::new(FETCHED)
-            .with_new_encodings(setting.cluster_version >= quorate_proto::Feature::LargeKeys.since());
+            .with_new_encodings(setting.cluster_version >= Feature::LargeKeys.since());
         let mut keys = Keys::for_write(txn, FETCHED, setting.time, &mut generations, 0);
         keys.key_events = setting.key_events;
         keys.clock = Some(&view.clock);
@@ -330,7 +348,36 @@ impl Transaction {
             outcome: Outcome::Done(deleted.map_or(Answer::Ok, Answer::Int)),
             publications: keys.publications,
             answers,
+            home: DATABASES_SLOT,
         })
+    }
+}
+
+/// The outcome of a write in the session table of a slot. A reconnaissance pass assumes that there is none.
+fn earlier_outcome(
+    view: &PartialView<'_>,
+    write: Option<(u16, SessionWrite)>,
+) -> Result<Option<Outcome>, EngineError> {
+    let Some((slot, write)) = write.filter(|_| view.recent.is_none()) else {
+        return Ok(None);
+    };
+    let earlier_outcome = view.fetched.earlier_outcome(slot, &write).cloned();
+    earlier_outcome.ok_or_else(|| view.miss(Need::Session(slot, write)))
+}
+
+/// The slot of a database's dedicated shard, or slot 0 if it has none.
+fn home_of(txn: &Txn<'_>, database: u8) -> Result<u16, EngineError> {
+    match database {
+        0 => Ok(DATABASES_SLOT),
+        _ => Ok(Databases::of_home(txn, FETCHED, database)?.slot()),
+    }
+}
+
+fn slot_of_watch(watch: &WatchedKey, home: u16) -> u16 {
+    if watch.database == 0 {
+        slot_of(&watch.key)
+    } else {
+        home
     }
 }
 
@@ -383,13 +430,20 @@ fn watch_verdicts(
     database: u8,
     run: &Run,
 ) -> Result<Vec<(Bytes, u128)>, EngineError> {
-    let is_broken = crate::watches::are_written(earlier, setting.spaces, database, &run.watched)?;
-    let verdict = |watch: WatchedKey| match view.fetched.verdicts.get(&watch) {
-        _ if is_broken => Ok((watch.key, crate::watches::BROKEN)),
-        Some(verdict) => Ok((watch.key, *verdict)),
-        None => Err(view.miss(Need::Watch(watch))),
+    let table = || Databases::of_home(earlier, FETCHED, database);
+    let is_broken = crate::watches::are_written(earlier, setting.spaces, (database, table), &run.watched)?;
+    let verdict = |watch: WatchedKey| {
+        let slot = slot_of_watch(&watch, home_of(earlier, database)?);
+        match view.fetched.verdict(slot, &watch) {
+            _ if is_broken => Ok((watch.key, crate::watches::BROKEN)),
+            Some(verdict) => Ok((watch.key, verdict)),
+            None => Err(view.miss(Need::Watch(slot, watch))),
+        }
     };
-    watches(database, run).map(verdict).collect()
+    // All are tried before one fails, so that one pass finds every miss.
+    Vec::from_iter(watches(database, run).map(verdict))
+        .into_iter()
+        .collect()
 }
 
 /// The slot and fingerprint of each write. They are the same as without the coordinator, so a retry may take

@@ -26,7 +26,7 @@ use crate::collections::Tree;
 use crate::key_stats::CountRequest;
 use crate::keys::clocks::TransactionClock;
 use crate::keys::misses::{missed, missed_element};
-use crate::layout::{self, EntryTime, FETCHED, FLUSHED, unsharded, without_space};
+use crate::layout::{self, EntryTime, FETCHED, FLUSHED, tags, unsharded, without_space};
 
 /// Read-ahead: a missed range is fetched with this many rows, plus `AHEAD_FACTOR` for each row that the pass
 /// has read there.
@@ -221,7 +221,8 @@ impl<'a> PartialView<'a> {
 
     /// Whether the row is an element of a collection that this batch has made large, so that no shard has it.
     fn is_new(&self, row: &[u8]) -> bool {
-        collection_of(row).is_some_and(|(_, generation)| generation > self.stored_generation())
+        let stored_as = |generation| tags::toggle(generation, tags::of(generation));
+        collection_of(row).is_some_and(|(_, generation)| stored_as(generation) > self.stored_generation())
     }
 
     fn note_found(&self, row: &Bytes, value: &Bytes) {
@@ -273,7 +274,8 @@ impl<'a> PartialView<'a> {
         self.has_listed_keys.set(true);
         let (mut slot, mut sum, mut miss) = (0, Some(0), None);
         while slot < SLOTS {
-            let asked = CountRequest::for_slot(row, slot, self.clock.of(slot).map(EntryTime::read));
+            let time = self.clock.of(slot.max(tags::slot(tags::of_row(row))));
+            let asked = CountRequest::for_slot(row, slot, time.map(EntryTime::read));
             slot = match self.fetched.locked_shard(slot) {
                 _ if row[0] == unsharded::COUNT => SLOTS,
                 Some(slots) => slots.end,

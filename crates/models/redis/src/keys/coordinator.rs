@@ -10,9 +10,7 @@ use quorate_request::SLOTS;
 use quorate_storage::engine::EngineError;
 
 use super::{Keys, Time};
-use crate::layout::{
-    DATABASES_SLOT, EntryTime, FETCHED, FLUSHED, Location, ReadTime, Space, prefix_of, slot_of,
-};
+use crate::layout::{EntryTime, FETCHED, FLUSHED, Location, ReadTime, Space, prefix_of, slot_of, tags};
 
 impl Keys<'_, '_> {
     /// At the coordinator, switches to the time of this key's shard.
@@ -72,7 +70,7 @@ impl Keys<'_, '_> {
 fn slot_in(location: Location, key: &[u8]) -> u16 {
     match location {
         Location::Sharded(_) => slot_of(key),
-        Location::Unsharded(..) => DATABASES_SLOT,
+        Location::Unsharded(..) => tags::slot(location.tag()),
     }
 }
 

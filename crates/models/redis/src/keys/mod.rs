@@ -75,6 +75,8 @@ pub struct Keys<'t, 'v> {
     pub(crate) counts_lookups: bool,
     /// Whether the rows of all shards are accessible. True only at the cross-shard coordinator.
     pub(crate) spans_shards: bool,
+    /// Whether those of dedicated shards are too. True only at the coordinator, from `Feature::MovableDatabases` on.
+    pub(crate) reaches_dedicated: bool,
     /// At the coordinator, the time of each shard.
     pub(crate) clock: Option<&'t TransactionClock<'t>>,
     /// Chunked strings with this generation or a later one were created by the current log entry or script.
@@ -107,6 +109,7 @@ impl<'t, 'v> Keys<'t, 'v> {
             counts: KeyCounts::default(),
             counts_lookups: false,
             spans_shards: false,
+            reaches_dedicated: false,
             clock: None,
             own_strings_from: u64::MAX,
             upkeep_left: usize::MAX,
@@ -136,7 +139,7 @@ impl<'t, 'v> Keys<'t, 'v> {
     pub fn enter(&mut self, database: u8) -> Result<(), EngineError> {
         self.location = match database {
             0 => Location::Sharded(self.sharded_space()?),
-            _ => Databases::load(self.txn, self.generations.space())?.location(database),
+            _ => self.table_of(database)?.location(database),
         };
         self.database = database;
         Ok(())
@@ -145,6 +148,20 @@ impl<'t, 'v> Keys<'t, 'v> {
     /// Loads the table of the databases 1 to 15.
     pub(crate) fn databases(&self) -> Result<Databases, EngineError> {
         Databases::load(self.txn, self.generations.space())
+    }
+
+    /// Loads the table that says where a database is stored. At the coordinator, that of a dedicated shard may be meant.
+    pub(crate) fn table_of(&self, database: u8) -> Result<Databases, EngineError> {
+        match self.spans_shards {
+            true => Databases::of_home(self.txn, self.generations.space(), database),
+            false => self.databases(),
+        }
+    }
+
+    /// Empties one of the databases 1 to 15. If it is the selected one, it must be entered again.
+    pub(crate) fn flush_database(&mut self, database: u8) -> Result<(), EngineError> {
+        self.table_of(database)?
+            .flush(self.txn, self.generations, database)
     }
 
     /// Whether the current command runs in a later revision than its first.

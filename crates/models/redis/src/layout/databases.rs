@@ -11,7 +11,7 @@ use quorate_storage::engine::EngineError;
 
 use super::generations::Generations;
 use super::location::Location;
-use super::{Space, malformed, unsharded};
+use super::{Space, malformed, tags, unsharded};
 use crate::txn::{Order, Txn};
 
 pub use quorate_request::DATABASES;
@@ -27,7 +27,8 @@ const GIVEN_AWAY: u64 = FIRST - 32;
 /// A marker in place of a generation: this shard is dedicated to another database.
 const FOREIGN: u64 = FIRST - 33;
 
-/// The error for a command that would use a database on a dedicated shard together with another database.
+/// The error for a command that would use a database on a dedicated shard together with another database, and cannot go
+/// to the coordinator for that.
 pub const REFUSAL: &str = "ERR one of the databases has a shard of its own, so no command or transaction can use it together with another";
 
 /// The generation of each of the databases 1 to 15.
@@ -35,12 +36,40 @@ pub const REFUSAL: &str = "ERR one of the databases has a shard of its own, so n
 pub(crate) struct Databases {
     space: Space,
     generations: [u64; UNSHARDED_COUNT],
+    /// At the coordinator, the [tag](tags) of the shard that has this table. Otherwise 0.
+    tag: u8,
 }
 
 impl Databases {
     /// Reads the table of the shard whose session space (the row prefix that a flush keeps) is `space`.
     pub(crate) fn load(txn: &Txn<'_>, space: Space) -> Result<Self, EngineError> {
         Self::of_row(txn.get(&unsharded::table_key(space))?, space)
+    }
+
+    /// At the coordinator, reads the table of the shard that has a database.
+    pub(crate) fn of_home(txn: &Txn<'_>, space: Space, database: u8) -> Result<Self, EngineError> {
+        let colocated = Self::load(txn, space)?;
+        if database == 0 || colocated.has(database) {
+            return Ok(colocated);
+        }
+        let mut dedicated = Self {
+            tag: database,
+            ..colocated
+        };
+        dedicated.generations = Self::of_row(txn.get(&dedicated.row())?, space)?.generations;
+        Ok(dedicated)
+    }
+
+    /// The slot of the shard that has this table.
+    pub(crate) fn slot(&self) -> u16 {
+        tags::slot(self.tag)
+    }
+
+    /// The engine key of the table.
+    fn row(&self) -> Vec<u8> {
+        let mut row = unsharded::table_key(self.space);
+        row.extend((self.tag > 0).then_some(self.tag));
+        row
     }
 
     /// Decodes the table from its row.
@@ -57,12 +86,20 @@ impl Databases {
                 numbers.map(u64::from_le_bytes)
             }
         };
-        Ok(Self { space, generations })
+        Ok(Self {
+            space,
+            generations,
+            tag: 0,
+        })
     }
 
     /// Where the keys of a database from 1 to 15 are stored.
     pub(crate) fn location(&self, database: u8) -> Location {
-        Location::Unsharded(self.space, self.generations[place(database)])
+        Location::Unsharded(self.space, self.tagged_generation(database))
+    }
+
+    fn tagged_generation(&self, database: u8) -> u64 {
+        tags::toggle(self.generations[place(database)], self.tag)
     }
 
     /// The database that has this generation; `None` if it was flushed since.
@@ -105,12 +142,17 @@ impl Databases {
     pub(crate) fn dedicate(txn: &mut Txn<'_>, space: Space, database: u8) {
         let mut generations = [FOREIGN; UNSHARDED_COUNT];
         generations[place(database)] = FIRST;
-        Self { space, generations }.save(txn);
+        Self {
+            space,
+            generations,
+            tag: 0,
+        }
+        .save(txn);
     }
 
     /// Whether a database has no key, not even an expired one.
     pub(crate) fn is_empty(&self, txn: &Txn<'_>, database: u8) -> Result<bool, EngineError> {
-        let (start, end) = unsharded::under(unsharded::KEY, self.space, self.generations[place(database)]);
+        let (start, end) = unsharded::under(unsharded::KEY, self.space, self.tagged_generation(database));
         Ok(txn
             .range(&start, &end, Order::Ascending)
             .next()
@@ -154,7 +196,7 @@ impl Databases {
             .iter()
             .flat_map(|number| number.to_le_bytes())
             .collect();
-        txn.put(unsharded::table_key(self.space), row);
+        txn.put(self.row(), row);
     }
 }
 

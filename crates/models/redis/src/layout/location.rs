@@ -5,6 +5,7 @@ use bytes::Bytes;
 use quorate_proto::ScanPosition;
 use quorate_request::SLOTS;
 
+use super::tags;
 use super::unsharded::{ELEMENT, EXPIRY, GARBAGE, HASH_BYTES, KEY, NUMBER_BYTES, numbered, under};
 use super::{
     DATABASES_SLOT, HEADER_BYTES, Space, data_key, data_range, data_start, element_key, element_prefix_len,
@@ -21,6 +22,14 @@ pub(crate) enum Location {
 }
 
 impl Location {
+    /// At the coordinator, the [tag](tags) of a database that has a dedicated shard. Otherwise 0.
+    pub(crate) fn tag(self) -> u8 {
+        match self {
+            Location::Sharded(_) => 0,
+            Location::Unsharded(_, generation) => tags::of(generation),
+        }
+    }
+
     /// The engine's key of a user's key.
     pub(crate) fn data_key(self, key: &[u8]) -> Vec<u8> {
         match self {
@@ -91,7 +100,7 @@ impl Location {
         match self {
             Location::Sharded(space) => element_key(space, slot, generation, name),
             Location::Unsharded(space, _) => {
-                let mut encoded = numbered(ELEMENT, space, generation, name.len());
+                let mut encoded = numbered(ELEMENT, space, tags::toggle(generation, self.tag()), name.len());
                 encoded.extend_from_slice(name);
                 encoded
             }
@@ -110,7 +119,9 @@ impl Location {
     pub(crate) fn garbage_key(self, slot: u16, generation: u64) -> Vec<u8> {
         match self {
             Location::Sharded(space) => garbage_key(space, slot, generation),
-            Location::Unsharded(space, _) => numbered(GARBAGE, space, generation, 0),
+            Location::Unsharded(space, _) => {
+                numbered(GARBAGE, space, tags::toggle(generation, self.tag()), 0)
+            }
         }
     }
 }

@@ -9,6 +9,7 @@ pub(crate) mod field_times;
 pub(crate) mod generations;
 pub(crate) mod location;
 pub(crate) mod string_head;
+pub(crate) mod tags;
 pub(crate) mod times;
 pub(crate) mod unsharded;
 pub(crate) mod value;

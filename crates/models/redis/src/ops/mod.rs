@@ -11,6 +11,7 @@ mod deadlines;
 mod numbers;
 pub(crate) mod scan;
 mod strings;
+mod swap;
 
 use bytes::Bytes;
 use quorate_proto::{Answer, CommandError, Expiry, Op, SetCondition, SetExpiry};

@@ -265,6 +265,8 @@ fn step<T>(
     keys.own_strings_from = place.own_strings_from;
     keys.upkeep_left = place.upkeep_left;
     keys.spans_shards = place.scope.is_none();
+    keys.reaches_dedicated =
+        keys.spans_shards && setting.cluster_version >= Feature::MovableDatabases.since();
     keys.clock = place.clock;
     if place.database > 0 || keys.spans_shards {
         keys.enter(place.database)?;

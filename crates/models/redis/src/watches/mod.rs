@@ -503,22 +503,23 @@ pub fn numbers(answer: &Answer) -> Vec<u128> {
 /// Fails if the storage engine fails or holds corrupt data.
 pub fn may_break(txn: &Txn<'_>, spaces: Spaces, op: &Op) -> Result<bool, EngineError> {
     op.commands().map_or(Ok(false), |(database, run)| {
-        are_written(txn, spaces, database, &run.watched)
+        let table = || Databases::load(txn, spaces.sessions);
+        are_written(txn, spaces, (database, table), &run.watched)
     })
 }
 
-/// Whether `txn` may have written one of these watched keys of a database.
+/// Whether `txn` may have written one of these watched keys of a database. `table` loads the table that has it.
 pub(crate) fn are_written(
     txn: &Txn<'_>,
     spaces: Spaces,
-    database: u8,
+    (database, table): (u8, impl FnOnce() -> Result<Databases, EngineError>),
     watched: &[(Bytes, u128)],
 ) -> Result<bool, EngineError> {
     let location = match database {
         _ if watched.is_empty() => return Ok(false),
         0 => Location::Sharded(spaces.data),
         _ if txn.change_of(&unsharded::table_key(spaces.sessions)).is_some() => return Ok(true),
-        _ => Databases::load(txn, spaces.sessions)?.location(database),
+        _ => table()?.location(database),
     };
     let is_written = |(key, _): &(Bytes, u128)| txn.change_of(&location.data_key(key)).is_some();
     Ok(watched.iter().any(is_written))

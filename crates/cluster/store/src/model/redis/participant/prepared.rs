@@ -8,7 +8,7 @@
 use quorate_model_common::Txn;
 use quorate_model_common::layout::malformed;
 use quorate_model_common::sessions::{self, Standing};
-use quorate_model_redis::cross_shard::participant::prepared_key;
+use quorate_model_redis::cross_shard::participant::{prepared_key, untagged};
 use quorate_model_redis::encodings;
 use quorate_model_redis::watches::Hidden;
 use quorate_proto::{
@@ -97,7 +97,9 @@ impl Redis {
         // The writes are applied like a script's effects, which also notifies watches, blocked clients and subscribers.
         let effects = Ran {
             slot: prepare.at.slot(),
-            changes: prepare.changes,
+            changes: (prepare.changes.into_iter())
+                .map(|(row, value)| (untagged(row), value))
+                .collect(),
             publications: prepare.publications,
             reply: Reply::of(|_| {}),
         };

@@ -7,11 +7,12 @@ use std::collections::BTreeSet;
 use quorate_model_redis::cross_shard::participant::{slot_of_row, slots_of_range};
 use quorate_model_redis::scripts::FreeSlots;
 use quorate_model_redis::{self as kv, DATABASES_SLOT};
-use quorate_proto::{BackupStep, LockSlots, Op, Prepare, Query, WatchedKey};
+use quorate_proto::{BackupStep, LockSlots, Op, Prepare, Query, Unsplittable, WatchedKey};
 
 use crate::records::descriptor::Descriptor;
 
-/// Some or all slots of a shard.
+/// Some or all slots of a shard. A dedicated shard is always locked as a whole: its clients name slot 0, and the
+/// coordinator the slot of its database.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Slots {
     is_whole: bool,
@@ -36,6 +37,7 @@ impl Slots {
             .chain(lock.watched.iter().map(slot_of_watch));
         Self {
             is_whole: lock.is_whole
+                || descriptor.span.database().is_some()
                 || lock.opens_view
                 || lock.listing.is_some()
                 || ranges.clone().any(|slots| slots.len() > 1),
@@ -47,7 +49,7 @@ impl Slots {
     pub(super) fn written_by(prepare: &Prepare) -> Self {
         let rows = prepare.changes.iter().filter_map(|(row, _)| slot_of_row(row));
         Self {
-            is_whole: prepare.flushes,
+            is_whole: prepare.flushes || Unsplittable::database_at(prepare.at.slot()).is_some(),
             some: rows
                 .chain(prepare.answers.iter().map(|answer| answer.slot))
                 .collect(),
