@@ -1,15 +1,16 @@
 //! Makes every cross-shard batch whole or absent at the cut (Y3).
 //!
-//! Batches commit in the order of their ids, and each may have read what the earlier ones wrote. So a restore has all
-//! committed batches up to the first one whose Decide, or one of whose Prepares, lies beyond the cut. A shard's log is
-//! shortened to end before the Finish of any later batch. That drops no Prepare of an earlier one, since a batch begins
-//! only when the previous one is decided. A shard that ends with an earlier batch prepared gets the Finish that it lacks.
+//! A committed batch is absent if its Decide or one of its Prepares lies beyond the cut, and so are the later batches of
+//! its lane. A shard's log is shortened to end before the Finish of an absent batch, since later entries may rest on what
+//! that has written. This can drop the Prepares of other batches, so it is repeated until nothing changes. A shard that
+//! ends with a whole batch prepared gets the Finish that it lacks.
 //!
 //! Codes such as Y3 name rules in `docs/internals/rules.md`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_proto::{BatchId, Finish, Op, Unsplittable};
+use quorate_proto::{BatchId, Finish, Op};
+use quorate_raft::Index;
 use quorate_storage::ShardId;
 use quorate_store::replay::Replay;
 
@@ -20,47 +21,94 @@ use super::spool::Spool;
 /// The committed batches that belong to the restore, and that some shard may not have finished.
 pub(super) struct Batches(BTreeSet<BatchId>);
 
-impl Batches {
-    /// Finds these batches, and shortens the cut so that no other takes effect in the window.
-    pub(super) fn shorten(cut: &mut Cut, window: &Spool, replay: &Replay) -> Result<Self, Fault> {
-        let (mut committed, mut first_absent) = (BTreeSet::new(), None);
-        let mut leave_out = |batch: BatchId| first_absent = Some(batch.min(first_absent.unwrap_or(batch)));
-        if let Some(coordinator) = coordinator(replay) {
-            committed.extend(replay.decisions(coordinator)?);
-            window.visit(coordinator, |index, op| {
-                if let Op::Decide(decide) | Op::DecideAndPublish { decide, .. } = op
-                    && let Some((batch, _)) = decide.commits
-                {
-                    committed.insert(batch);
-                    if !cut.has(coordinator, index) {
-                        leave_out(batch);
-                    }
-                }
-                Ok(())
-            })?;
+/// The place of an entry.
+type At = (ShardId, Index);
+
+/// The entries of the window that batches depend on.
+#[derive(Default)]
+struct Steps {
+    committed: BTreeSet<BatchId>,
+    /// The Prepares and Decides, without which a batch is not whole.
+    required: Vec<(BatchId, At)>,
+    finishes: Vec<(BatchId, At)>,
+    /// For each shard that has no state yet, the splits that may create it.
+    splits: BTreeMap<ShardId, Vec<At>>,
+}
+
+impl Steps {
+    fn read(window: &Spool, replay: &Replay) -> Result<Self, Fault> {
+        let mut steps = Self::default();
+        for coordinator in replay.shards().filter(|shard| shard.span.is_coordinator()) {
+            steps.committed.extend(replay.decisions(coordinator.shard)?);
         }
-        let mut finishes = Vec::new();
         for shard in window.shards() {
             window.visit(shard, |index, op| {
+                let at = (shard, index);
                 match op {
-                    Op::Prepare(prepare) if !cut.has(shard, index) && committed.contains(&prepare.batch) => {
-                        leave_out(prepare.batch);
+                    Op::Decide(decide) | Op::DecideAndPublish { decide, .. } => {
+                        let batch = decide.commits.map(|(batch, _)| batch);
+                        steps.committed.extend(batch);
+                        steps.required.extend(batch.map(|batch| (batch, at)));
                     }
-                    Op::Finish(finish) if finish.commits => finishes.push((finish.batch, shard, index)),
+                    Op::Prepare(prepare) => steps.required.push((prepare.batch, at)),
+                    Op::Finish(finish) if finish.commits => steps.finishes.push((finish.batch, at)),
+                    Op::Split(split) if replay.applied(split.child).is_none() => {
+                        steps.splits.entry(split.child).or_default().push(at);
+                    }
                     _ => {}
                 }
                 Ok(())
             })?;
         }
-        if !finishes.is_empty() {
-            require_coordinator(replay)?;
+        Ok(steps)
+    }
+
+    /// Tells whether a batch is absent with this cut.
+    fn absent_from(&self, cut: &Cut) -> impl Fn(&BatchId) -> bool + use<> {
+        let mut first_absent = BTreeMap::new();
+        for (batch, (shard, index)) in &self.required {
+            if !cut.has(*shard, *index) && self.committed.contains(batch) {
+                let first = first_absent
+                    .entry((batch.coordinator, batch.lane))
+                    .or_insert(*batch);
+                *first = *batch.min(first);
+            }
         }
-        let is_absent = |batch: &BatchId| first_absent.is_some_and(|first| *batch >= first);
-        for (_, shard, index) in finishes.into_iter().filter(|(batch, ..)| is_absent(batch)) {
-            cut.end_before(shard, index);
+        move |batch| (first_absent.get(&(batch.coordinator, batch.lane))).is_some_and(|first| batch >= first)
+    }
+
+    /// The entries in the cut that must be left out: the Finishes of absent batches, and all entries of a shard whose
+    /// split is left out.
+    fn unfounded(&self, cut: &Cut) -> Vec<At> {
+        let (is_absent, has) = (self.absent_from(cut), |(shard, index): &At| {
+            cut.has(*shard, *index)
+        });
+        let finishes = self.finishes.iter().filter(|(batch, _)| is_absent(batch));
+        let children = self.splits.iter().filter(|(_, splits)| !splits.iter().any(has));
+        (finishes.map(|(_, at)| *at))
+            .chain(children.map(|(child, _)| (*child, Index(0))))
+            .filter(has)
+            .collect()
+    }
+}
+
+impl Batches {
+    /// Finds these batches, and shortens the cut so that no other takes effect in the window.
+    pub(super) fn shorten(cut: &mut Cut, window: &Spool, replay: &Replay) -> Result<Self, Fault> {
+        let mut steps = Steps::read(window, replay)?;
+        for (batch, _) in (steps.finishes.iter()).filter(|(_, (shard, index))| cut.has(*shard, *index)) {
+            require_coordinator(replay, *batch)?;
         }
-        committed.retain(|batch| !is_absent(batch));
-        Ok(Self(committed))
+        while let unfounded = steps.unfounded(cut)
+            && !unfounded.is_empty()
+        {
+            unfounded
+                .into_iter()
+                .for_each(|(shard, index)| cut.end_before(shard, index));
+        }
+        let is_absent = steps.absent_from(cut);
+        steps.committed.retain(|batch| !is_absent(batch));
+        Ok(Self(steps.committed))
     }
 
     /// Commits the batches that shards have only prepared at the cut. Any other prepared batch has no effect on keys.
@@ -75,31 +123,27 @@ impl Batches {
             })?;
         }
         for shard in Vec::from_iter(replay.shards().map(|shard| shard.shard)) {
-            let Some(prepare) = replay.prepared(shard)? else {
-                continue;
-            };
-            require_coordinator(replay)?;
-            if self.0.contains(&prepare.batch) {
-                let finish = Finish {
-                    at: prepare.at,
-                    batch: prepare.batch,
-                    commits: true,
-                };
-                replay.apply_extra(shard, Op::Finish(Box::new(finish)))?;
+            for prepare in replay.prepared(shard)? {
+                require_coordinator(replay, prepare.batch)?;
+                if self.0.contains(&prepare.batch) {
+                    let finish = Finish {
+                        at: prepare.at,
+                        batch: prepare.batch,
+                        commits: true,
+                    };
+                    replay.apply_extra(shard, Op::Finish(Box::new(finish)))?;
+                }
             }
         }
         Ok(())
     }
 }
 
-fn coordinator(replay: &Replay) -> Option<ShardId> {
-    let mut shards = replay.shards();
-    let found = shards.find(|shard| shard.span.as_unsplittable() == Some(Unsplittable::Coordinator));
-    found.map(|shard| shard.shard)
-}
-
-fn require_coordinator(replay: &Replay) -> Result<ShardId, Fault> {
-    coordinator(replay).ok_or_else(|| {
-        Fault::Inconsistent("it has cross-shard transactions, but not their coordinator".into())
-    })
+fn require_coordinator(replay: &Replay, batch: BatchId) -> Result<(), Fault> {
+    match replay.applied(batch.coordinator) {
+        Some(_) => Ok(()),
+        None => Err(Fault::Inconsistent(
+            "it has cross-shard transactions, but not their coordinator".into(),
+        )),
+    }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_proto::ordered::{Change, KeyRange, LockOptions, Mutation, OrderedWrite, Prewrite};
 use quorate_proto::{BatchId, Decide, Finish, LockToken, Op, Prepare, TIMESTAMP_COUNT_BITS};
 use quorate_random::Rng;
-use quorate_request::{Address, KeySpace, Span};
+use quorate_request::{Address, KeySpace, Span, Unsplittable};
 use quorate_storage::ShardId;
 use quorate_store::{FIRST, kv};
 
@@ -49,7 +49,9 @@ pub(crate) struct Workload {
     rng: Rng,
     skew_ms: u64,
     balances: BTreeMap<String, i64>,
-    batch: Option<Running>,
+    /// One in lane 0 of the first coordinator, and two in lanes of a further one.
+    batches: [Option<Running>; 3],
+    further_coordinator: ShardId,
     /// The Finish entries that are still to be sent, and the batches whose decision is kept.
     finishes: Vec<Finish>,
     decided: Vec<BatchId>,
@@ -111,7 +113,8 @@ impl Workload {
             rng: Rng::new(seed),
             skew_ms,
             balances: BTreeMap::new(),
-            batch: None,
+            batches: [None, None, None],
+            further_coordinator: COORDINATOR,
             finishes: Vec::new(),
             decided: Vec::new(),
             txns: [None, None, None],
@@ -122,6 +125,8 @@ impl Workload {
         (0..50).for_each(|_| load.step_archiver());
         let txn = load.world.create(Span::whole(KeySpace::Txn));
         load.world.read_log(txn);
+        load.further_coordinator = load.world.create(Unsplittable::coordinator(1).span());
+        load.world.read_log(load.further_coordinator);
         load.world.split(Address::from_key(KeySpace::Txn, b"t4"));
         for _ in 0..STEPS {
             load.world.now_ms += load.rng.below(4);
@@ -150,7 +155,7 @@ impl Workload {
         if self.rng.one_in(2) {
             self.world
                 .split(Address::from_key(KeySpace::Txn, format!("t{account}").as_bytes()));
-        } else if self.batch.is_none() {
+        } else if self.batches.iter().all(Option::is_none) {
             // A shard that is still prepared refuses this.
             self.world
                 .split(Address::hashed(format!("r{account}").as_bytes()));
@@ -205,16 +210,23 @@ impl Workload {
         }
     }
 
-    /// Begins a transfer, unless an account is busy. Returns its index and its writes.
-    fn begin(&mut self, is_txn: bool) -> Option<(usize, [Writes; 2])> {
+    /// Begins a transfer in a lane of batches, or else in `txn`, unless an account is busy. Returns its index and its writes.
+    fn begin(&mut self, lane: Option<u8>) -> Option<(usize, [Writes; 2])> {
+        let is_txn = lane.is_none();
         let (number, prefix) = (self.transfers.len(), if is_txn { 't' } else { 'r' });
         let accounts = [(); 2].map(|()| format!("{prefix}{}", self.rng.below(ACCOUNTS)));
+        let is_used = |all: &[Option<Running>], account: &String| {
+            (all.iter().flatten()).any(|running| self.transfers[running.0].accounts.contains(account))
+        };
         let is_busy = |account: &String| match is_txn {
-            true => (self.txns.iter().flatten())
-                .any(|running| self.transfers[running.0].accounts.contains(account)),
+            true => is_used(&self.txns, account),
             false => {
                 let shard = self.world.holder(&Address::hashed(account.as_bytes()));
-                self.world.cluster.prepared(shard).unwrap().is_some()
+                let (prepared, key) = (self.world.cluster.prepared(shard).unwrap(), row(account, "").0);
+                let is_in_the_way = |prepare: &Prepare| {
+                    Some(prepare.batch.lane) == lane || prepare.changes.iter().any(|(row, _)| *row == key)
+                };
+                is_used(&self.batches, account) || prepared.iter().any(is_in_the_way)
             }
         };
         if accounts[0] == accounts[1] || accounts.iter().any(is_busy) {
@@ -262,17 +274,24 @@ impl Workload {
     }
 
     fn step_batch(&mut self) {
-        self.batch = match self.batch.take() {
+        let lane = self.rng.below(3) as u8;
+        self.batches[usize::from(lane)] = match self.batches[usize::from(lane)].take() {
             Some(running) => self.advance(running),
-            None => self.begin_batch(),
+            None => self.begin_batch(lane),
         };
     }
 
-    fn begin_batch(&mut self) -> Option<Running> {
-        let (number, writes) = self.begin(false)?;
+    fn begin_batch(&mut self, lane: u8) -> Option<Running> {
+        let (number, writes) = self.begin(Some(lane))?;
         let (term, commits) = (FIRST.1, !self.rng.one_in(6));
+        let coordinator = if lane == 0 {
+            COORDINATOR
+        } else {
+            self.further_coordinator
+        };
         let batch = BatchId {
-            coordinator: COORDINATOR,
+            coordinator,
+            lane,
             term,
             number: number as u64,
         };
@@ -297,13 +316,18 @@ impl Workload {
         let prepare = |prepare: Prepare| Step::Write(prepare.at.clone(), Op::Prepare(Box::new(prepare)));
         let mut steps = VecDeque::from_iter(prepares.into_values().map(prepare));
         if commits {
-            let is_finished = |batch: &mut BatchId| self.finishes.iter().all(|finish| finish.batch != *batch);
+            let is_finished = |batch: &mut BatchId| {
+                let is_running = |Running(number, _): &Running| *number as u64 == batch.number;
+                batch.coordinator == coordinator
+                    && !self.batches.iter().flatten().any(is_running)
+                    && self.finishes.iter().all(|finish| finish.batch != *batch)
+            };
             let decide = Decide {
                 commits: Some((batch, places.iter().map(Address::slot).collect())),
                 forgets: self.decided.extract_if(.., is_finished).collect(),
             };
             self.decided.push(batch);
-            let coordinator = self.world.descriptor(COORDINATOR).span.start().clone();
+            let coordinator = self.world.descriptor(coordinator).span.start().clone();
             steps.extend([
                 Step::Write(coordinator, Op::Decide(Box::new(decide))),
                 Step::Committed,
@@ -336,7 +360,7 @@ impl Workload {
     }
 
     fn begin_txn(&mut self) -> Option<Running> {
-        let (number, writes) = self.begin(true)?;
+        let (number, writes) = self.begin(None)?;
         let (start_ts, primary) = (timestamp(self.transfers[number].begun_ms), &writes[0][0].0);
         let prewrites = writes.as_flattened().iter();
         let mut steps = VecDeque::from_iter(

@@ -29,7 +29,9 @@ pub use prefix::end_of_prefix;
 pub use sessions::{Identity, Sessions, opened_ms, raw_session, session_id, session_of_raw};
 pub use slots::{DATABASES_SLOT, SLOTS, slot_of};
 pub use span::Span;
-pub use unsplittable::{COORDINATOR_SLOT, DATABASES, OnDemand, Unsplittable, UnsplittableSet};
+pub use unsplittable::{
+    COORDINATOR_SLOT, COORDINATORS_MAX, DATABASES, OnDemand, Unsplittable, UnsplittableSet,
+};
 
 /// The most answers that a shard keeps for one session. If there are more, those of the lowest number are dropped, as
 /// if the client had acknowledged them.

@@ -232,6 +232,20 @@ impl Span {
         Unsplittable::at(self.first_slot())
     }
 
+    /// Whether this is the span of a coordinator of cross-shard transactions.
+    #[inline]
+    #[must_use]
+    pub fn is_coordinator(&self) -> bool {
+        self.coordinator_number().is_some()
+    }
+
+    /// The coordinator's number, if this is the span of one.
+    #[inline]
+    #[must_use]
+    pub fn coordinator_number(&self) -> Option<u8> {
+        self.as_unsplittable()?.coordinator_number()
+    }
+
     /// The database, if this is the span of a dedicated shard.
     #[inline]
     #[must_use]

@@ -1,5 +1,5 @@
-//! Unsplittable key spaces, which always consist of one shard: that of the cross-shard transaction coordinator, and
-//! those of databases with a dedicated shard.
+//! Unsplittable key spaces, which always consist of one shard: those of the coordinators of cross-shard transactions,
+//! and those of databases with a dedicated shard.
 
 use std::fmt;
 
@@ -13,20 +13,49 @@ pub const DATABASES: u8 = 16;
 /// The slot of [`Unsplittable::Coordinator`].
 pub const COORDINATOR_SLOT: u16 = 0x8000;
 
+/// How many coordinators a cluster can have. The first one is number 0.
+pub const COORDINATORS_MAX: u8 = 64;
+
+/// The slot of a further coordinator is its number plus this.
+const FURTHER_COORDINATORS: u16 = 0x8040;
+
 /// A key space that is always one shard. It is modelled as a single slot above the hash slots, so it never splits, and
 /// all code that works with slots works for it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Unsplittable {
-    /// The commit decisions of cross-shard transactions.
+    /// The commit decisions of the first coordinator of cross-shard transactions.
     Coordinator,
     /// One of the databases 1 to 15.
     Database(u8),
+    /// The commit decisions of the coordinator with this number, from 1 on.
+    FurtherCoordinator(u8),
 }
 
 impl Unsplittable {
     /// All that can exist, in order.
     pub fn all() -> impl Iterator<Item = Self> {
-        (COORDINATOR_SLOT..).map_while(Self::at)
+        let further = (1..COORDINATORS_MAX).map(Self::FurtherCoordinator);
+        (COORDINATOR_SLOT..).map_while(Self::at).chain(further)
+    }
+
+    /// The key space of the coordinator with this number.
+    #[must_use]
+    pub const fn coordinator(number: u8) -> Self {
+        match number {
+            0 => Self::Coordinator,
+            _ => Self::FurtherCoordinator(number),
+        }
+    }
+
+    /// The inverse of [`Self::coordinator`].
+    #[inline]
+    #[must_use]
+    pub const fn coordinator_number(self) -> Option<u8> {
+        match self {
+            Self::Coordinator => Some(0),
+            Self::FurtherCoordinator(number) => Some(number),
+            Self::Database(_) => None,
+        }
     }
 
     /// The key space that has this slot.
@@ -36,7 +65,10 @@ impl Unsplittable {
         match u8::try_from(slot.checked_sub(COORDINATOR_SLOT)?).ok()? {
             0 => Some(Self::Coordinator),
             database @ 1..DATABASES => Some(Self::Database(database)),
-            _ => None,
+            _ => match u8::try_from(slot.checked_sub(FURTHER_COORDINATORS)?).ok()? {
+                number @ 1..COORDINATORS_MAX => Some(Self::FurtherCoordinator(number)),
+                _ => None,
+            },
         }
     }
 
@@ -46,7 +78,7 @@ impl Unsplittable {
     pub fn database_at(slot: u16) -> Option<u8> {
         match Self::at(slot)? {
             Self::Database(database) => Some(database),
-            Self::Coordinator => None,
+            Self::Coordinator | Self::FurtherCoordinator(_) => None,
         }
     }
 
@@ -57,6 +89,7 @@ impl Unsplittable {
         match self {
             Self::Coordinator => COORDINATOR_SLOT,
             Self::Database(database) => COORDINATOR_SLOT + database as u16,
+            Self::FurtherCoordinator(number) => FURTHER_COORDINATORS + number as u16,
         }
     }
 
@@ -79,11 +112,12 @@ impl fmt::Display for Unsplittable {
         match self {
             Self::Coordinator => f.write_str("coordinator"),
             Self::Database(database) => write!(f, "db{database}"),
+            Self::FurtherCoordinator(number) => write!(f, "coordinator{number}"),
         }
     }
 }
 
-/// A set of [`Unsplittable`] key spaces. Bit `n` stands for database `n`.
+/// A set of [`Unsplittable`] key spaces. Bit `n` stands for database `n`. It never contains a further coordinator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct UnsplittableSet(pub u16);
 

@@ -97,6 +97,7 @@ counters! {
             batches_committed: "Batches of transactions over slots that the coordinator here has committed.",
             batches_aborted: "Batches that it has given up. Their transactions run in another one.",
             batch_transactions: "Transactions in the batches that it has committed.",
+            batch_conflicts: "Times that a transaction has left a batch because another batch had locked one of its keys.",
             batch_passes: "Runs over a batch: one, and one more whenever rows were missing.",
             holds: "Batches over shards that shards led here have held slots for.",
             holds_timed_out: "Holds that ended because their coordinator was silent.",

@@ -286,6 +286,8 @@ pub struct StoreOptions {
     /// Whether to move leaderships to each shard's preferred store. Ignored if the schedulers are on, since they move
     /// them too.
     pub spread_leaders: bool,
+    /// How many coordinators the cluster gets once it has cross-shard transactions. Further ones follow their load.
+    pub coordinators_min: u8,
     /// The store counts as full while the disk of the Raft log has fewer bytes left than this (H1). 0 means never.
     pub low_space_bytes: u64,
     /// Seed of all random numbers.
@@ -321,6 +323,7 @@ impl Default for StoreOptions {
             schedule: Some(Policy::default()),
             hold_upgrades: false,
             spread_leaders: true,
+            coordinators_min: 1,
             low_space_bytes: 256 << 20,
             seed: 0,
         }

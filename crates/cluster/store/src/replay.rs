@@ -243,8 +243,8 @@ impl Replay {
         }
     }
 
-    /// The cross-shard batch that a shard has prepared and not finished.
-    pub fn prepared(&self, shard: ShardId) -> Result<Option<Prepare>, StoreError> {
+    /// The cross-shard batches that a shard has prepared and not finished.
+    pub fn prepared(&self, shard: ShardId) -> Result<Vec<Prepare>, StoreError> {
         Ok(prepared::load(&*self.engine, &self.shards[&shard].descriptor)?)
     }
 

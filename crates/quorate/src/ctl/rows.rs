@@ -80,7 +80,15 @@ pub(super) fn keyless_name(shard: &Row) -> Option<&'static str> {
     if shard.number("shard") == Some(0) {
         return Some("the controller");
     }
-    (shard.text("key-space") == Unsplittable::Coordinator.to_string()).then_some("the coordinator")
+    let number = shard
+        .text("key-space")
+        .strip_prefix(&Unsplittable::Coordinator.to_string())?
+        .to_owned();
+    Some(if number.is_empty() {
+        "the coordinator"
+    } else {
+        "a coordinator"
+    })
 }
 
 /// Subtracts the shards without keys from the counts `shards` and `leads` of these stores.

@@ -1,6 +1,6 @@
-//! Requests to the coordinator of cross-shard transactions, and the entries of its log (rules C).
+//! Requests to the coordinators of cross-shard transactions, and the entries of their logs (rules C).
 //!
-//! The coordinator is the leader of a special shard. It groups waiting transactions into a *batch*, and runs the batch
+//! A coordinator is the leader of a special shard. It groups waiting transactions into a *batch*, and runs the batch
 //! with two-phase locking and two-phase commit. Its own Raft log records the commit decisions. `locks.rs` has the
 //! messages between it and the participating shards.
 //!
@@ -8,15 +8,17 @@
 
 use bytes::Bytes;
 
-use crate::codec::{Fixed, wire};
+use crate::codec::{Added, Fixed, wire};
 use crate::{BatchId, ForwardBody, Op, Query, Run};
 
 wire! {
-    /// A transaction, sent by the client's node to the coordinator.
+    /// A transaction, sent by the client's node to a coordinator.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct CrossShard {
         /// Identifies the client's connection. Requests of one connection take effect in the order of their arrival.
         pub stream: u64,
+        /// The number of the coordinator that the client's node has chosen.
+        pub coordinator: u8 as Added,
         /// What is to be done.
         pub work: Work,
     }
@@ -67,6 +69,16 @@ wire! {
 }
 
 impl CrossShard {
+    /// A request for the first coordinator. The client's node may choose another one when it sends the request.
+    #[must_use]
+    pub fn new(stream: u64, work: Work) -> Self {
+        Self {
+            stream,
+            coordinator: 0,
+            work,
+        }
+    }
+
     /// A transaction that starts in the same database as its watched keys.
     #[must_use]
     pub fn of(stream: u64, database: u8, run: Run) -> Self {
@@ -75,7 +87,7 @@ impl CrossShard {
             watched_in: database,
             run,
         };
-        Self { stream, work }
+        Self::new(stream, work)
     }
 
     /// Wraps this as a request: a write, which runs under a session, or else a read.

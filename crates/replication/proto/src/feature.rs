@@ -4,7 +4,7 @@
 //! A few features only change messages between two stores. They are used as soon as both stores support them, even
 //! before the switch.
 
-use quorate_request::OnDemand;
+use quorate_request::{OnDemand, Unsplittable};
 
 /// The first cluster version.
 pub const CLUSTER_VERSION_MIN: u16 = 1;
@@ -125,6 +125,7 @@ impl Feature {
     pub const fn of_key_space(space: OnDemand) -> Self {
         match space {
             OnDemand::Ordered(_) => Self::OrderedKeys,
+            OnDemand::Unsplittable(Unsplittable::FurtherCoordinator(_)) => Self::Coordinators,
             OnDemand::Unsplittable(_) => Self::CrossShard,
         }
     }

@@ -93,7 +93,7 @@ pub use heartbeat::{
 pub use key_events::{KeyEvents, Notification};
 pub use library::{Library, LibraryFunction};
 pub use locks::{
-    BatchId, FetchedRange, Finish, LockSlots, LockToken, LockedSlots, OptimisticAnswer, OptimisticRead,
+    BatchId, FetchedRange, Finish, Lock, LockSlots, LockToken, LockedSlots, OptimisticAnswer, OptimisticRead,
     Prepare, PreparedAnswer, ReadVersion, Release, RowRange, TimedLockedSlots, ValidateRead, WatchedKey,
 };
 pub use membership::{Epoch, Manage, MemberRole, Membership, ShardInfo, ShardMember, SplitIds};

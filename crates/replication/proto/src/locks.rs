@@ -1,7 +1,7 @@
-//! Messages between the coordinator of cross-shard transactions and the participating shards (rules C). They implement
+//! Messages between a coordinator of cross-shard transactions and the participating shards (rules C). They implement
 //! two-phase locking and two-phase commit, for a *batch* of transactions at a time:
 //!
-//! 1. [`LockSlots`]: the coordinator locks slots at each shard's leader and fetches their rows, then runs the commands
+//! 1. [`LockSlots`]: the coordinator locks keys at each shard's leader and fetches their rows, then runs the commands
 //!    itself. Locks exist only in the leader's memory.
 //! 2. [`Prepare`] goes to each shard that the batch writes, which logs the changes. [`Release`] goes to each shard that
 //!    it has only read.
@@ -20,15 +20,18 @@ use quorate_raft::{Index, Term};
 use quorate_request::{Address, Span};
 use quorate_storage::ShardId;
 
-use crate::codec::{DecodeError, Fixed, Reader, Wire, only, wire};
+use crate::codec::{Added, DecodeError, Fixed, Reader, Wire, only, wire};
 use crate::{Answer, Outcome, Publication, SessionWrite};
 
 wire! {
-    /// Identifies a batch of transactions. A coordinator's batch ids increase.
+    /// Identifies a batch of transactions. The ids of one lane increase.
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
     pub struct BatchId {
         /// The shard whose leader coordinates it, and whose log decides it.
         pub coordinator: ShardId,
+        /// A coordinator runs one batch at a time in each of its lanes, so a shard needs one prepared row for each.
+        /// Before [`Feature::Coordinators`](crate::Feature::Coordinators) there is only lane 0.
+        pub lane: u8 as Added,
         /// The term of that leader.
         pub term: Term,
         /// A sequence number within the term.
@@ -45,9 +48,27 @@ wire! {
         pub term: Term,
     }
 
-    /// Sent by the coordinator to a shard's leader: locks slots for a batch, and reads under the lock. A batch may send
-    /// several, as it discovers further rows that it needs. Whatever belongs to another shard is left out of the
-    /// answer.
+    /// What a batch can lock in a shard. Each lock conflicts with itself and with all that it contains.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+    pub enum Lock {
+        /// Everything in the shard.
+        Shard = 0,
+        /// All keys of a slot.
+        Slot(u16) = 1,
+        /// A key of database 0, with its elements.
+        Key {
+            /// The key's slot.
+            slot: u16,
+            /// The hash by which its row is sorted within the slot. Keys with the same hash share a lock.
+            hash: u32,
+        } = 2,
+        /// The answer to a write of an exactly-once session, by a hash of the session and the sequence number.
+        Session(u64) = 3,
+    }
+
+    /// Sent by the coordinator to a shard's leader: takes the locks for what it reads, and reads under them. A batch may
+    /// send several, as it discovers further rows that it needs. Whatever belongs to another shard is left out of the
+    /// answer. If other batches stand in the way of all of it, the answer is [`LockSlots::BUSY`].
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct LockSlots {
         /// The address by which the request is routed.
@@ -60,7 +81,7 @@ wire! {
         pub silence_us_max: u64,
         /// Whether to lock all slots of the shard.
         pub is_whole: bool,
-        /// Slots to lock, in addition to the batch's earlier ones and the slots of everything requested below.
+        /// Slots to lock entirely. A batch of lane 0 lists the slots of everything requested below.
         pub slots: Vec<u16>,
         /// Rows to read.
         pub rows: Vec<Bytes>,
@@ -73,6 +94,9 @@ wire! {
         pub watched: Vec<WatchedKey>,
         /// Whether to open a view (engine snapshot) for a backup, from `at` on. This locks all slots.
         pub opens_view: bool,
+        /// Whether to wait for the locks of undecided batches, instead of doing without them (C17). A batch of lane 0
+        /// always waits.
+        pub waits: bool as Added,
         /// Opens a view under this number, for [`Query::Listing`](crate::Query::Listing). This locks all slots.
         pub listing: Option<u64>,
     }
@@ -136,6 +160,9 @@ wire! {
         pub held: LockedSlots,
         /// The leader's wall clock when the slots were locked and all their earlier writes applied.
         pub wall_ms: u64 as Fixed,
+        /// The locks that the batch does not get, because other batches have them or other requests wait for them.
+        /// What they protect is left out of the answer.
+        pub refused: Vec<Lock> as Added,
     }
 
     /// The part of a [`RowRange`] that was read.
@@ -166,7 +193,7 @@ wire! {
     }
 
     /// The first phase of two-phase commit, sent by the coordinator and logged by the shard: the batch's changes to
-    /// this shard. They are stored but not applied, and keep their slots locked across leader changes, until a
+    /// this shard. They are stored but not applied, and keep their keys locked across leader changes, until a
     /// [`Finish`].
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct Prepare {
@@ -269,6 +296,9 @@ impl LockSlots {
     /// The usual [`LockSlots::silence_us_max`].
     pub const SILENCE_US_MAX: u64 = 500_000;
 
+    /// The answer to a request that has got none of the locks that it asks for. The batch keeps its earlier ones.
+    pub const BUSY: Answer = Answer::Int(0);
+
     /// A request that locks and reads nothing. With a token, it keeps the lock from timing out.
     #[must_use]
     pub fn new(at: Address, batch: BatchId, lock_token: Option<LockToken>) -> Self {
@@ -284,6 +314,7 @@ impl LockSlots {
             sessions: Vec::new(),
             watched: Vec::new(),
             opens_view: false,
+            waits: false,
             listing: None,
         }
     }

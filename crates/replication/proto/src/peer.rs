@@ -182,8 +182,8 @@ wire! {
         Unknown(UnknownReason) = 6,
         /// The answer to a [`PeerMessage::LimitedRead`] exceeds its limit, and would have this many bytes.
         TooLong(u32) = 9,
-        /// A script needs keys outside its slot, so it must be resent to the coordinator. Not applied, and not recorded
-        /// in its session.
+        /// A script needs keys outside its slot, so it must be resent to the coordinator. From a further coordinator: the
+        /// transaction has met a conflict, and must be resent to the first. Not applied, and not recorded in its session.
         LeavesSlot = 72,
         /// The leader or the coordinator could not run it before its deadline. Not applied.
         Late {

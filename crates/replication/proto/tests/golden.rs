@@ -401,6 +401,13 @@ fn coordinator() {
 }
 
 #[test]
+fn lanes() {
+    let messages = Gen::new(52).lane_messages().into_iter();
+    let cases = peer_cases(messages.map(|message| ("message".into(), message)));
+    check("lanes.hex", &cases, decode_peer);
+}
+
+#[test]
 fn holds() {
     let mut g = Gen::new(41);
     let cases = peer_cases((0..LOCK_MESSAGES).map(|kind| (format!("hold {kind}"), g.lock_message(kind))));

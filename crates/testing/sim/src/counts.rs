@@ -238,6 +238,10 @@ counts! {
         statuses: u64,
         /// Locks that were seen to expire, and whose leader's clock was known.
         locks_expired: u64,
+        /// Transactions that were sent to a coordinator other than the first, on another node.
+        spread: u64,
+        /// Times that a transaction has left its batch because another had one of its keys.
+        conflicts: u64,
         /// Faults that were aimed at a step of a cross-shard batch.
         strikes: u64,
         /// Sets of keys, each with a history of its own.

@@ -156,6 +156,8 @@ fn assert_transactions_are_judged(summary: &Summary, runs: u64) {
         seen.repeats,
         seen.statuses,
         seen.locks_expired,
+        seen.spread,
+        seen.conflicts,
         seen.strikes,
     ];
     assert!(kinds.iter().all(|count| *count >= runs / 4), "{seen:?}");

@@ -122,9 +122,9 @@ pub(crate) fn execute(
 ) -> Result<Result<Halves, CommandError>, EngineError> {
     // Refuse while a cross-shard batch is prepared here: its record would stay with the parent while some of its
     // slots move to the child (C6).
-    let checked = match prepared::load(view, &parent)? {
-        Some(_) => Err(CommandError::ShardChanged),
-        None => check(&parent, split),
+    let checked = match prepared::is_any(view, &parent)? {
+        true => Err(CommandError::ShardChanged),
+        false => check(&parent, split),
     };
     let objection = unsplittables::objection(view, &parent, &split.border)?;
     Ok(match checked.and(objection.map_or(Ok(()), Err)) {

@@ -12,7 +12,6 @@ use quorate_model_common::Budgeted;
 use quorate_model_redis::{self as kv, EntryTime};
 use quorate_proto::{
     Answer, Command, CommandError, EntryMark, ForwardBody, Op, Prepare, Publication, Query, SessionTotals,
-    Unsplittable,
 };
 use quorate_storage::engine::EngineError;
 
@@ -43,7 +42,7 @@ pub(crate) enum Model {
     Redis(Redis),
     /// A shard of `raw` or `txn`. It has no sequencer and no background work.
     Ordered,
-    /// The log of commit decisions. Its leader runs the [`Coordinator`](super::coordinator::Coordinator). No applied
+    /// The log of commit decisions. Its leader runs a [coordinator](super::coordinator). No applied
     /// entry after the given one has published anything.
     Coordinator(EntryMark),
 }
@@ -62,7 +61,7 @@ impl Model {
         if descriptor.span.key_space().is_some() {
             return Self::Ordered;
         }
-        if descriptor.span.as_unsplittable() == Some(Unsplittable::Coordinator) {
+        if descriptor.span.is_coordinator() {
             return Self::Coordinator(unknown_through(descriptor, applied));
         }
         let keys = Redis::new(descriptor, applied);
@@ -303,13 +302,8 @@ impl Model {
     }
 
     /// T2: a read-only script has met this expired key of a database.
-    pub(crate) fn remove_expired(
-        &mut self,
-        shard: &ShardState<'_>,
-        query: &Query,
-        key: (u8, Bytes),
-    ) -> Served {
-        (self.keys_mut()).map_or(Served::ELSEWHERE, |keys| keys.remove_expired(shard, query, key))
+    pub(crate) fn remove_expired(&mut self, shard: &ShardState<'_>, key: (u8, Bytes)) -> Served {
+        (self.keys_mut()).map_or(Served::ELSEWHERE, |keys| keys.remove_expired(shard, key))
     }
 
     /// Finishes a read with the result of its `Reading`. The replica has led since the snapshot was taken, and has not
@@ -395,9 +389,7 @@ impl Model {
     /// snapshot.
     pub(crate) fn snapshot_installed(&mut self, of: &Descriptor, applied: Applied) {
         match self.keys_mut() {
-            _ if of.span.as_unsplittable() == Some(Unsplittable::Coordinator) => {
-                *self = Self::of(of, applied)
-            }
+            _ if of.span.is_coordinator() => *self = Self::of(of, applied),
             Some(keys) if of.span.key_space().is_none() => keys.snapshot_installed(of, applied),
             _ => *self = Self::of(of, applied),
         }

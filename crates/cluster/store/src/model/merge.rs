@@ -34,7 +34,7 @@ pub(crate) fn are_neighbors(left: &Descriptor, right: &Descriptor) -> bool {
 /// batch (C6), the first count of its keys, or their conversion to new encodings.
 pub(crate) fn is_at_rest(view: &dyn View, of: &Descriptor) -> Result<bool, EngineError> {
     Ok(of.span.key_space().is_some()
-        || prepared::load(view, of)?.is_none()
+        || !prepared::is_any(view, of)?
             && key_stats::is_complete(view, of.spaces())?
             && Generations::new(of.sessions).stage(&Txn::new(view))? == Stage::Converted)
 }

@@ -8,7 +8,7 @@ use std::mem::take;
 
 use bytes::Bytes;
 use quorate_model_redis as kv;
-use quorate_proto::{CrossShard, ForwardBody, Op, Query, Run, Work};
+use quorate_proto::{CrossShard, ForwardBody, Op, Query, Run, Unsplittable, Work};
 
 /// Whether one shard has all that a request of either form declares. `shard_of` tells the shards of slots apart.
 pub(crate) fn fits<S: PartialEq>(body: &ForwardBody, shard_of: impl Fn(u16) -> Option<S>) -> bool {
@@ -55,6 +55,22 @@ pub(crate) fn slot_of(body: &ForwardBody) -> Option<u16> {
     kv::address_of_body(body).map(|address| address.slot())
 }
 
+/// The request, if it has the form for a coordinator.
+pub(crate) fn cross_shard(body: &ForwardBody) -> Option<&CrossShard> {
+    match body {
+        ForwardBody::Write(Op::CrossShard(request)) | ForwardBody::Read(Query::CrossShard(request)) => {
+            Some(request)
+        }
+        _ => None,
+    }
+}
+
+/// The slot by which a request of either form is routed.
+pub(crate) fn destination_of(body: &ForwardBody) -> u16 {
+    let number = cross_shard(body).map_or(0, |request| request.coordinator);
+    slot_of(body).unwrap_or(Unsplittable::coordinator(number).slot())
+}
+
 /// Gives a request that [`fits`] the form for a shard.
 pub(crate) fn for_shard(body: &mut ForwardBody) {
     let writes = matches!(body, ForwardBody::Write(_));
@@ -75,7 +91,7 @@ pub(crate) fn for_coordinator(body: &mut ForwardBody, stream: u64) {
         ForwardBody::Read(Query::Run(run)) => CrossShard::of(stream, 0, take(run)).into_body(false),
         ForwardBody::Write(Op::Each(pairs)) => {
             let work = Work::Each(take(pairs));
-            CrossShard { stream, work }.into_body(true)
+            CrossShard::new(stream, work).into_body(true)
         }
         _ => return,
     };

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use quorate_model_common::{Exported, Space, Spaces, Txn};
 use quorate_model_redis::{self as kv, Stored, database_ranges};
-use quorate_proto::{Feature, Unsplittable};
+use quorate_proto::Feature;
 use quorate_request::{Address, Span};
 use quorate_storage::engine::{EngineError, View};
 
@@ -15,7 +15,7 @@ use crate::records::descriptor::Descriptor;
 pub(super) fn data_ranges(of: &Descriptor) -> Vec<(Vec<u8>, Vec<u8>)> {
     if of.span.key_space().is_some() {
         ordered::ranges(of.space, &of.span)
-    } else if of.span.as_unsplittable() == Some(Unsplittable::Coordinator) {
+    } else if of.span.is_coordinator() {
         Vec::new()
     } else {
         vec![

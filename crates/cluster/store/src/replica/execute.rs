@@ -333,6 +333,11 @@ impl Run<'_> {
             Op::Flush => self.flush(),
             Op::Merge(step) => return self.merge_step(step),
             Op::Prepare(prepare) => {
+                if prepare.batch.lane > 0 {
+                    self.state
+                        .notes
+                        .push(Note::Needs(quorate_proto::Feature::Coordinators));
+                }
                 return prepared::put(txn, &self.descriptor, &self.sessions, self.applied, prepare);
             }
             Op::Finish(finish) => return self.finish_batch(finish),

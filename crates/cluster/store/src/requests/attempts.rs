@@ -116,6 +116,9 @@ impl Requests {
                 routed.leave_to_coordinator(host);
                 self.queues.wait_again(routed);
             }
+            Outcome::LeavesSlot if routed.is_at_further_coordinator() => {
+                self.queues.send_to_first_coordinator(host, routed)
+            }
             // The script will be sent to the coordinator under another session, so first make sure that no earlier
             // attempt can still run (Q3).
             Outcome::LeavesSlot if routed.unsure.is_some() && routed.own_session.is_some() => {

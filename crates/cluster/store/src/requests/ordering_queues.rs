@@ -28,6 +28,7 @@
 //!
 //! Codes such as O1 name rules in `docs/internals/rules.md`.
 
+mod coordinators;
 mod one_shard;
 
 use std::collections::hash_map::Entry;
@@ -107,6 +108,10 @@ pub(crate) struct OrderingQueue {
     succeeded_from: Option<u64>,
     /// Set while only one request may be in flight; see `one_shard`.
     is_exclusive: bool,
+    /// The number of the coordinator to which the requests in flight were sent; see `coordinators`.
+    coordinator: u8,
+    /// Whether a coordinator has sent a request back, so that all further ones go to the first.
+    has_met_conflict: bool,
 }
 
 impl OrderingQueue {
@@ -124,6 +129,8 @@ impl OrderingQueue {
             deferred_from: None,
             succeeded_from: None,
             is_exclusive: false,
+            coordinator: 0,
+            has_met_conflict: false,
         }
     }
 
@@ -157,6 +164,7 @@ pub(crate) struct OrderingQueues {
     with_waiting: BTreeSet<OrderingQueueKey>,
     /// Queues in which a request has completed or come back, so that waiting ones may be sendable.
     ready: Vec<OrderingQueueKey>,
+    coordinators: coordinators::Coordinators,
 }
 
 impl OrderingQueues {

@@ -219,7 +219,7 @@ impl Shards {
                 .or_else(|| self.router.place_of(request.target)),
             // The request may be tried at the shard of its keys; see `requests::ordering_queues`.
             Target::Slot(COORDINATOR_SLOT) => {
-                self.place_of_slot(model::one_shard::slot_of(&request.body).unwrap_or(COORDINATOR_SLOT))
+                self.place_of_slot(model::one_shard::destination_of(&request.body))
             }
             target => self.router.place_of(target),
         }
@@ -282,9 +282,10 @@ impl Shards {
         })
     }
 
-    /// The index of the coordinator's replica, if this worker has it.
-    pub(crate) fn coordinator(&self) -> Option<usize> {
-        self.find(self.shard_at(Unsplittable::Coordinator.slot())?)
+    /// The coordinators whose shards are known, with their numbers.
+    pub(crate) fn coordinators(&self) -> impl Iterator<Item = (u8, ShardId)> {
+        Unsplittable::all()
+            .filter_map(|space| Some((space.coordinator_number()?, self.shard_at(space.slot())?)))
     }
 
     /// A shard and the epoch that requests for it carry.

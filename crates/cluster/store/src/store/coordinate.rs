@@ -1,28 +1,27 @@
-//! Drives the two-phase commit coordinator of cross-shard transactions, while a replica here leads the coordinator's
-//! shard (rules C). The protocol is in `model::coordinator`; this file feeds it and carries out its output.
+//! Drives the coordinators of cross-shard transactions whose shards are led here (rules C). The protocol is in
+//! `model::coordinator`; this file feeds it and carries out its output.
 //!
 //! Codes such as C7 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Answer, Feature, ForwardBody, Op, Outcome, Query};
+use quorate_proto::{Answer, Feature, ForwardBody, Op, Outcome, Query, Unsplittable};
 use quorate_storage::ShardId;
 
 use super::Store;
 use crate::error::StoreError;
-use crate::model::coordinator::decisions;
 use crate::model::coordinator::io::Environment;
-use crate::model::coordinator::queue::Member;
+use crate::model::coordinator::member::Member;
+use crate::model::coordinator::{decisions, growth};
 use crate::model::{Round, RoundOf};
 use crate::pending::waiting::Interruption;
 use crate::requests::ForLeader;
 use crate::time::Times;
 
 impl Store {
-    /// Tells the coordinator whether its replica leads. Returns the replica's index if it does.
-    pub(super) fn update_coordinator_role(&mut self) -> Option<usize> {
-        let at = self.shards.coordinator().filter(|at| self.shards[*at].serves());
-        let replica = at.map(|at| &self.shards[at]);
+    /// Tells the coordinator of a shard whether its replica leads. Returns the replica's index if it does.
+    pub(super) fn update_coordinator_role(&mut self, shard: ShardId) -> Option<usize> {
+        let at = self.shards.find(shard).filter(|at| self.shards[*at].serves());
         self.coordinator
-            .lead(replica.map(|replica| (replica.descriptor().shard, replica.raft.term())));
+            .lead(shard, at.map(|at| self.shards[at].raft.term()));
         at
     }
 
@@ -31,7 +30,8 @@ impl Store {
     pub(super) fn ask_coordinator(&mut self, times: Times, request: ForLeader) {
         // Keep the request with the waiter, so that a local client's read can be retried like a forwarded one.
         let waiter = request.waiter.retrying(request.request);
-        if self.update_coordinator_role() != Some(request.at) {
+        let shard = self.shards[request.at].descriptor().shard;
+        if self.update_coordinator_role(shard).is_none() {
             self.host.answer(waiter, Outcome::NotLeader { leader: None });
             return;
         }
@@ -42,40 +42,40 @@ impl Store {
             ForwardBody::Write(Op::CrossShard(across)) | ForwardBody::Read(Query::CrossShard(across)) => {
                 self.shards[request.at].load.coordinate(1);
                 let time = (times.mono_us, request.deadline_us);
-                self.coordinator
-                    .take(Member::new(*across, session, waiter, time, request.bytes_max));
+                let member = Member::new(*across, session, waiter, time, request.bytes_max);
+                self.coordinator.take(shard, member, request.in_order);
                 return;
             }
             ForwardBody::Read(Query::Decision(batch)) => self.coordinator.decision(batch),
-            ForwardBody::Read(Query::KillScript) => Some(self.coordinator.kill_script(times.mono_us)),
+            ForwardBody::Read(Query::KillScript) => Some(self.coordinator.kill_script(shard, times.mono_us)),
             body => unreachable!("{body:?} is not for the coordinator"),
         };
         let answer = verdict.map_or(Answer::Nil, |verdict| Answer::Int(verdict.into()));
         self.host.answer(waiter, Outcome::Done(answer));
     }
 
-    /// Advances the coordinator. Runs just before this event-loop iteration's proposals, so that a `Decide` is proposed
+    /// Advances the coordinators. Runs just before this event-loop iteration's proposals, so that a `Decide` is proposed
     /// in its batch's term (C7).
     #[inline(never)]
     pub(super) fn coordinate(&mut self, times: Times) -> Result<(), StoreError> {
-        let at = self.update_coordinator_role();
-        if let Some(at) = at {
-            // The coordinator's shard exists only after the cluster's version switch, which this store may not have
-            // heard of.
-            self.host.note_version(Feature::CrossShard.since())?;
-            self.step_coordinator(times, at)?;
+        for shard in self.coordinator.shards() {
+            if let Some(at) = self.update_coordinator_role(shard) {
+                // A coordinator's shard exists only after the cluster's version switch, which this store may not have
+                // heard of.
+                self.host.note_version(Feature::CrossShard.since())?;
+                self.step_coordinator(times, at)?;
+            }
         }
         let output = self.coordinator.take_output();
         let counters = &mut self.host.counters;
         counters.batches_committed += output.committed;
         counters.batches_aborted += output.aborted;
         counters.batch_transactions += output.transactions;
+        counters.batch_conflicts += output.conflicts;
         counters.batch_passes += output.passes.len() as u64;
         self.services.key_counts += output.key_counts;
-        for decide in output.proposals {
-            let Some(at) = at else {
-                unreachable!("only a leader decides")
-            };
+        for (shard, decide) in output.proposals {
+            let at = self.shards.find(shard).expect("only a leader decides");
             self.shards[at].take_own_write(&mut self.host, times, decide);
         }
         for pass in output.passes {
@@ -92,25 +92,28 @@ impl Store {
 
     fn step_coordinator(&mut self, times: Times, at: usize) -> Result<(), StoreError> {
         let (shards, replica) = (&self.shards, &self.shards[at]);
-        let applied = replica.applied();
-        let has_applied_all = (applied.term, applied.index) == (replica.raft.term(), replica.last_taken())
-            && self
-                .services
-                .pubsub
-                .receipts
-                .is_settled(replica.descriptor().shard);
+        let (descriptor, applied) = (replica.descriptor(), replica.applied());
+        let has_receipts = self.services.pubsub.receipts.is_settled(descriptor.shard);
+        let has_applied_all =
+            (applied.term, applied.index) == (replica.raft.term(), replica.last_taken()) && has_receipts;
         if has_applied_all {
             self.coordinator
-                .load(&mut self.host, replica.descriptor().sessions)?;
+                .load(descriptor.shard, &mut self.host, descriptor.sessions)?;
         }
-        let host = &self.host;
+        let (host, is_first) = (&self.host, descriptor.span.coordinator_number() == Some(0));
         self.coordinator.step(&Environment {
+            shard: descriptor.shard,
+            is_first,
+            has_lanes: !is_first || host.knows(Feature::Coordinators),
             times,
             timeouts: host.timeouts(times),
             election_us: host.options.election_timeout_us(),
             cluster_version: host.version.in_force(),
             pubsub: &self.services.pubsub,
             has_applied_all,
+            applied: applied.index,
+            log_end: replica.last_taken(),
+            has_receipts,
             is_handing_over: replica.raft.transferring_to().is_some(),
             // Slots without a known shard are asked for together.
             shard_of: &|slot| shards.shard_at(slot).unwrap_or(ShardId(u64::MAX)),
@@ -123,9 +126,31 @@ impl Store {
     }
 
     pub(super) fn tick_coordinator(&mut self, times: Times) {
-        self.update_coordinator_role();
+        let replicas = self.shards.awake().map(|replica| replica.descriptor());
+        let mut shards = self.coordinator.shards();
+        shards.extend(replicas.filter(|of| of.span.is_coordinator()).map(|of| of.shard));
+        for shard in shards {
+            self.update_coordinator_role(shard);
+            if let Some(per_second) = self.coordinator.take_rate(shard, times.mono_us) {
+                self.ask_for_coordinators(per_second);
+            }
+        }
         self.coordinator.tick(self.host.timeouts(times));
         self.answer_transactions();
+    }
+
+    /// Has further coordinators created, if the rate of one that is led here calls for them.
+    fn ask_for_coordinators(&mut self, per_second: u64) {
+        let cluster = growth::Cluster {
+            stores: 1 + self.host.peers.all_up().count(),
+            workers_per_store: self.host.worker().count,
+        };
+        let known = self.shards.coordinators().count() as u8;
+        for number in 1..growth::wanted(cluster, known, per_second).max(self.host.options.coordinators_min) {
+            self.control
+                .key_spaces
+                .want(Unsplittable::coordinator(number).into());
+        }
     }
 
     pub(super) fn abandon_transactions(&mut self) {
@@ -139,14 +164,13 @@ impl Store {
         }
     }
 
-    /// How many decisions the coordinator's replica keeps, if this worker has it and can read them. For checks.
+    /// How many decisions the coordinators' replicas on this worker keep, as far as it can read them. For checks.
     #[must_use]
     pub fn kept_decisions(&self) -> usize {
-        let space = self
-            .shards
-            .coordinator()
-            .map(|at| self.shards[at].descriptor().sessions);
-        let kept = space.and_then(|space| decisions::kept((&*self.host.engine, space)).ok());
-        kept.map_or(0, |kept| kept.len())
+        let replicas = self.shards.iter().map(|replica| replica.descriptor());
+        (replicas.filter(|of| of.span.is_coordinator()))
+            .filter_map(|of| decisions::kept((&*self.host.engine, of.sessions)).ok())
+            .map(|kept| kept.len())
+            .sum()
     }
 }

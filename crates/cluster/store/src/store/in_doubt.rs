@@ -1,6 +1,6 @@
 //! The termination protocol of two-phase commit (rules C).
 //!
-//! A shard that has prepared a cross-shard batch keeps its slots locked until the coordinator sends `Finish`. That message can
+//! A shard that has prepared a cross-shard batch keeps its keys locked until the coordinator sends `Finish`. That message can
 //! be lost with a connection or a leader. So the worker asks the coordinator about each batch that has been prepared for a
 //! whole tick, and proposes the `Finish` itself.
 //!
@@ -9,7 +9,6 @@
 use std::collections::BTreeMap;
 
 use quorate_proto::{Answer, BatchId, Finish, ForwardBody, Op, Query};
-use quorate_request::COORDINATOR_SLOT;
 
 use crate::api::{ClientOutcome, ClientRequest, RequestId, Requester, Target};
 use crate::host::Host;
@@ -31,13 +30,13 @@ impl InDoubt {
     /// Returns the questions to send in this tick.
     pub(super) fn tick(&mut self, host: &Host, shards: &Shards) -> Vec<ClientRequest> {
         let mut questions = Vec::new();
-        for batch in shards.awake().filter_map(in_doubt) {
+        for batch in shards.awake().flat_map(in_doubt) {
             if !self.asked.values().any(|asked| *asked == batch) && !host.is_stopping() {
                 self.count += 1;
                 let id = Requester::InDoubt.id(self.count);
                 self.asked.insert(id, batch);
                 let body = ForwardBody::Read(Query::Decision(batch));
-                let target = Target::Slot(COORDINATOR_SLOT);
+                let target = Target::Shard(batch.coordinator);
                 questions.push(ClientRequest::own(id, target, body, TIMEOUT_MS));
             }
         }
@@ -58,7 +57,7 @@ impl InDoubt {
             return;
         };
         for replica in shards.awake_mut() {
-            if replica.serves() && in_doubt(replica) == Some(batch) {
+            if replica.serves() && in_doubt(replica).any(|other| other == batch) {
                 let finish = Finish {
                     at: replica.descriptor().span.start().clone(),
                     batch,
@@ -70,6 +69,10 @@ impl InDoubt {
     }
 }
 
-fn in_doubt(replica: &Replica) -> Option<BatchId> {
-    replica.model.locks()?.in_doubt()
+fn in_doubt(replica: &Replica) -> impl Iterator<Item = BatchId> {
+    replica
+        .model
+        .locks()
+        .into_iter()
+        .flat_map(|locks| locks.in_doubt())
 }

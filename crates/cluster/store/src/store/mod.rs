@@ -90,7 +90,7 @@ use crate::membership::lifecycle::{self, UnknownShards};
 use crate::membership::merge::ids_for_merge;
 use crate::membership::split::first_records_written;
 use crate::membership::split_checker::ids_for_split;
-use crate::model::coordinator::Coordinator;
+use crate::model::coordinator::Coordinators;
 use crate::model::{Audience, Services};
 use crate::pending::waiting::Interruption;
 use crate::repair::{rebuild, recovery};
@@ -120,7 +120,7 @@ pub struct Store {
     in_doubt: InDoubt,
     snapshots: Snapshots,
     control: Control,
-    coordinator: Coordinator,
+    coordinator: Coordinators,
     users: UserCopy,
     services: Services,
     unknown_shards: UnknownShards,

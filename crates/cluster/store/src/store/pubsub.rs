@@ -3,7 +3,7 @@
 //!
 //! Codes such as E12 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{EntryMark, Feature, Op, ShardProgress, UnknownReason, Unsplittable};
+use quorate_proto::{EntryMark, Feature, Op, ShardProgress, UnknownReason};
 use quorate_request::Span;
 
 use super::Store;
@@ -124,7 +124,7 @@ impl Store {
 pub(super) fn progress(replica: &Replica, has_order: bool) -> Option<ShardProgress> {
     let (descriptor, applied) = (replica.descriptor(), replica.applied());
     let leads = replica.is_leader() && applied.term == replica.raft.term();
-    let is_coordinator = descriptor.span.as_unsplittable() == Some(Unsplittable::Coordinator);
+    let is_coordinator = descriptor.span.is_coordinator();
     let published = if is_coordinator && !has_order {
         EntryMark::default()
     } else {

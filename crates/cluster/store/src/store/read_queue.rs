@@ -268,9 +268,9 @@ impl ReadQueue {
                     parts.host.counters.scripts += 1;
                     (parts.services).answer_within(answer, counts, reader.bytes_max())
                 }
-                (Ok(Some(Found::Expired(database, key))), Some((at, read))) => {
+                (Ok(Some(Found::Expired(database, key))), Some((at, _))) => {
                     let (model, shard) = parts.shards[at].lend();
-                    model.remove_expired(&shard, &read.query, (database, key))
+                    model.remove_expired(&shard, (database, key))
                 }
                 (Ok(Some(_)), _) => Served::ELSEWHERE,
             };

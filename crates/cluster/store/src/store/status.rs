@@ -437,8 +437,8 @@ impl Store {
         let rows = self
             .shards
             .iter()
-            .map(|replica| model::prepared::load(&*self.host.engine, replica.descriptor()));
-        rows.filter(|row| !matches!(row, Ok(None))).count()
+            .map(|replica| model::prepared::is_any(&*self.host.engine, replica.descriptor()));
+        rows.filter(|row| !matches!(row, Ok(false))).count()
     }
 }
 

@@ -251,7 +251,9 @@ impl Store {
         }
         let is_elected = role == Role::Leader && seen.1 != Role::Leader;
         self.host.routes_changed();
-        self.update_coordinator_role();
+        if self.shards[at].descriptor().span.is_coordinator() {
+            self.update_coordinator_role(self.shards[at].descriptor().shard);
+        }
         if is_elected {
             self.shards.tell_non_members(&mut self.host, at);
             let (shard, term) = (self.shards[at].descriptor().shard, self.shards[at].raft.term());

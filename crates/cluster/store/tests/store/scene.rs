@@ -20,7 +20,7 @@ pub(super) const OK: Answer = Answer::Ok;
 pub(super) const NIL: Answer = Answer::Nil;
 /// The longest that a read waits for other connections' writes to its keys.
 pub(super) const READ_WAIT_TICKS: usize = 5;
-const AT: Address = Address::from_slot(0);
+pub(super) const AT: Address = Address::from_slot(0);
 
 /// Makes a test of each function, and lists them for the mutants.
 macro_rules! scenes {
@@ -223,6 +223,7 @@ impl Scene {
 pub(super) fn batch(number: u64) -> BatchId {
     BatchId {
         coordinator: ShardId(99),
+        lane: 0,
         term: Term(7),
         number,
     }
@@ -238,8 +239,10 @@ pub(super) fn string(key: &str, value: &str) -> (Bytes, Option<Bytes>) {
     (row(key), Some(format!("\0{value}").into()))
 }
 
+/// A request of lane 0, which locks whole slots.
 pub(super) fn hold(number: u64, keys: &[&str]) -> LockSlots {
     LockSlots {
+        slots: keys.iter().map(|key| kv::slot_of(key.as_bytes())).collect(),
         rows: keys.iter().map(|key| row(key)).collect(),
         ..LockSlots::new(AT, batch(number), None)
     }

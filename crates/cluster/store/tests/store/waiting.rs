@@ -431,7 +431,7 @@ fn create_coordinator(scene: &mut Scene) {
 
 fn transaction(key: &'static str) -> ForwardBody {
     let work = Work::Each(vec![(key.into(), Some("5".into()))]);
-    ForwardBody::Write(Op::CrossShard(Box::new(CrossShard { stream: STREAM, work })))
+    ForwardBody::Write(Op::CrossShard(Box::new(CrossShard::new(STREAM, work))))
 }
 
 fn push() -> ForwardBody {

@@ -68,7 +68,7 @@ impl ClientSession {
         writes: bool,
     ) -> Handled {
         let stream = self.stream();
-        let body = CrossShard { stream, work }.into_body(writes);
+        let body = CrossShard::new(stream, work).into_body(writes);
         self.send_single(ctx, COORDINATOR_SLOT, body, Shape::Plain)
     }
 

@@ -422,14 +422,34 @@ impl Attempt {
             bytes,
             counts: counts.take(),
         };
-        // C4: slots that are written without being read must be locked too.
-        let flushed = attempt.writes(FLUSHED).then_some(Need::Shards(0..SLOTS));
-        for mut need in attempt.ran.slots.iter().copied().map(Need::Slot).chain(flushed) {
-            if view.fetched.lacks(&mut need) {
-                view.note(need);
+        attempt.note_missing_locks(view);
+        Some(attempt)
+    }
+
+    /// C4: what is written without being read must be locked too, and so must the slots of new generations (C18).
+    fn note_missing_locks(&self, view: &PartialView<'_>) {
+        if self.writes(FLUSHED) {
+            let mut all = Need::Shards(0..SLOTS);
+            if view.fetched.lacks(&mut all) {
+                return view.note(all);
             }
         }
-        Some(attempt)
+        let has_generations = self.writes(layout::GENERATIONS);
+        let changes = self.changes.iter();
+        let written = changes.filter_map(|(row, value)| view.lock_for(row, value.as_ref(), has_generations));
+        let mut slots = BTreeSet::new();
+        for need in written {
+            match need {
+                Need::Slot(slot) => _ = slots.insert(slot),
+                need => view.note(need),
+            }
+        }
+        // A shard publishes only for a batch that it takes part in.
+        if !view.has_needs() {
+            let publishers = self.ran.publishers.iter();
+            slots.extend(publishers.filter(|slot| !view.fetched.clocks.has_shard_of(**slot)));
+        }
+        slots.into_iter().for_each(|slot| view.note(Need::Slot(slot)));
     }
 
     fn writes(&self, kind: u8) -> bool {

@@ -6,16 +6,18 @@ use std::ops::{Bound, Range};
 use bytes::Bytes;
 use quorate_proto::{Answer, LockedSlots, Outcome, RowRange, Session, SessionWrite, WatchedKey};
 
+use super::matching::real_name;
 use super::need::{Need, ROW_BYTES};
 use super::rows;
 use crate::collections::Tree;
 use crate::key_stats::CountRequest;
 use crate::keys::clocks::{ClockReading, Clocks};
-use crate::layout::tags;
+use crate::layout::{DATA, FETCHED, Stored, element_key, generations_of, tags, without_space};
 
-/// Everything that a batch has read under its locks. None of it can change while they are held.
+/// Everything that a batch has read. Nothing that a command can reach here changes while the batch has its locks.
 #[derive(Debug, Default)]
 pub struct Fetched {
+    /// The slots that are locked entirely.
     slots: BTreeSet<u16>,
     locked_shards: Vec<Range<u16>>,
     /// The rows that were asked for one by one.
@@ -26,9 +28,9 @@ pub struct Fetched {
     ranges: BTreeMap<Bytes, Bytes>,
     /// This and `verdicts` are by the [tag](tags) of the shard that was asked. For a database with a dedicated shard,
     /// the shard of slot 0 answers too.
-    sessions: BTreeMap<(u8, (u128, u64, u32)), Option<Outcome>>,
+    sessions: BTreeMap<(u8, SessionName), Option<Outcome>>,
     verdicts: BTreeMap<(u8, WatchedKey), u128>,
-    /// No collection in a locked slot has a higher generation (the number in the keys of its rows).
+    /// No locked key, and no collection in a locked slot, has a higher generation (the number in the keys of its rows).
     pub(super) generation: u64,
     pub(super) clocks: Clocks,
     /// The answers of the shards that were asked to open a view for a backup.
@@ -38,14 +40,23 @@ pub struct Fetched {
 }
 
 impl Fetched {
-    /// Records a shard's answer to a request for these slots, or for all its slots if `None`.
+    /// Records a shard's answer to a request that has also locked these slots entirely, or the whole shard if `None`.
     pub fn add(&mut self, slots: Option<&[u16]>, locked: LockedSlots, clock: ClockReading) {
         let span = locked.span.slots();
         let tag = tags::of_slot(span.start);
         let is_new = |slot: &u16| span.contains(slot) && !self.slots.contains(slot);
-        let has_new_slots =
-            self.locked_shard(span.start).is_none() && slots.is_none_or(|slots| slots.iter().any(is_new));
-        self.clocks.read(&locked, clock, has_new_slots);
+        let is_new_key = |row: &Bytes| real_name(row).first() == Some(&DATA) && !self.has_locked(row);
+        let has_new_locks = self.locked_shard(span.start).is_none()
+            && (!self.clocks.has_shard_of(span.start)
+                || slots.is_none_or(|slots| slots.iter().any(is_new))
+                || locked.rows.iter().any(|(row, _)| is_new_key(row))
+                || locked.ranges.iter().any(|range| is_new_key(&range.start)));
+        self.clocks.read(&locked, clock, has_new_locks);
+        let rows = (locked.rows.iter()).filter_map(|(row, value)| Some((row, value.as_ref()?)));
+        let listed = locked.ranges.iter().flat_map(|range| &range.rows);
+        for (row, value) in rows.chain(listed.map(|(row, value)| (row, value))) {
+            self.forget_early_elements(row, value);
+        }
         match slots {
             Some(slots) => self.slots.extend(slots.iter().filter(|slot| span.contains(slot))),
             None => self.locked_shards.push(span),
@@ -71,6 +82,35 @@ impl Fetched {
         self.views.extend(locked.view);
     }
 
+    /// Whether the row of a key of database 0 has been fetched, and so is locked.
+    fn has_key(&self, row: &Bytes) -> bool {
+        self.rows.contains_key(row) || self.known_from(row) != row
+    }
+
+    /// Whether the row of a key of database 0 is known to be locked.
+    pub(super) fn has_locked(&self, row: &Bytes) -> bool {
+        self.has_key(row) || !self.lacks(&mut Need::Slot(rows::slot_of(row)))
+    }
+
+    /// C18: drops the elements of a key whose row arrives only now. They were prefetched, perhaps before the key was
+    /// locked, and may have changed since.
+    fn forget_early_elements(&mut self, row: &Bytes, value: &Bytes) {
+        if row[0] != DATA || self.has_key(row) {
+            return;
+        }
+        let Ok(stored) = Stored::decode(value) else { return };
+        for generation in generations_of(&stored) {
+            let [start, end] = [generation, generation.saturating_add(1)]
+                .map(|generation| without_space(&element_key(FETCHED, rows::slot_of(row), generation, &[])));
+            remove_all(&mut self.rows, &start..&end);
+            remove_all(&mut self.listed, &start..&end);
+            let (from, to) = (self.known_before(&start).clone(), self.known_from(&end).clone());
+            remove_all(&mut self.ranges, &from..&to);
+            self.cover(from, start);
+            self.cover(end, to);
+        }
+    }
+
     fn note(&mut self, row: &[u8], value: Option<&Bytes>) {
         let bytes = ROW_BYTES + row.len() + value.map_or(0, Bytes::len);
         self.bytes += bytes;
@@ -84,9 +124,7 @@ impl Fetched {
             return;
         }
         let (start, end) = (self.known_before(&start).clone(), self.known_from(&end).clone());
-        while let Some((inner, _)) = self.ranges.range::<Bytes, _>(&start..&end).next() {
-            self.ranges.remove(&inner.clone());
-        }
+        remove_all(&mut self.ranges, &start..&end);
         self.ranges.insert(start, end);
     }
 
@@ -192,6 +230,14 @@ impl Fetched {
     }
 }
 
-fn name_of(session: &Session) -> (u128, u64, u32) {
+fn remove_all<T>(map: &mut BTreeMap<Bytes, T>, keys: Range<&Bytes>) {
+    while let Some((key, _)) = map.range::<Bytes, _>(keys.clone()).next() {
+        map.remove(&key.clone());
+    }
+}
+
+type SessionName = (u128, u64, u32);
+
+fn name_of(session: &Session) -> SessionName {
     (session.client, session.seq, session.position)
 }

@@ -1,7 +1,7 @@
 //! Executes cross-shard transactions at their coordinator (rules C). Locking and the two-phase commit are in
 //! the store; this module runs the commands.
 //!
-//! Commands run unchanged, on a local copy of the rows that were [`Fetched`] from locked slots. Reading any
+//! Commands run unchanged, on a local copy of the rows that were [`Fetched`] under locks. Reading any
 //! other row is a *miss*, which becomes a [`Need`]. The coordinator locks and fetches what is needed, and
 //! runs the commands again. Only a run without misses counts.
 //!
@@ -14,6 +14,7 @@
 //! | `chain` | prefetching of keys of which each names the next |
 //! | `recent` | old values of keys, from which the reads of scripts are predicted |
 //! | `matching` | the patterns of KEYS and SCAN, which the shards apply |
+//! | `locks` | which lock protects which rows |
 //! | `participant` | the shard's side of a fetch |
 //!
 //! Two parts are in `keys/`, because commands call them: `clocks` chooses the batch's time in each shard, and
@@ -24,6 +25,7 @@
 mod chain;
 mod executor;
 mod fetched;
+pub mod locks;
 mod matching;
 mod need;
 pub mod participant;

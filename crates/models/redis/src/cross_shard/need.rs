@@ -3,9 +3,10 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use quorate_proto::{LockSlots, RowRange, SessionWrite, WatchedKey};
+use quorate_proto::{Lock, LockSlots, RowRange, SessionWrite, WatchedKey};
 
 use super::chain::Chain;
+use super::locks;
 use super::matching::Filter;
 use super::participant::slots_of_range;
 use super::rows;
@@ -17,7 +18,7 @@ pub(super) const ROW_BYTES: usize = 96;
 /// limit, the first shard may well have enough rows.
 pub(super) const SEQUENTIAL_ROWS_MAX: u32 = 1 << 16;
 
-/// Something that a transaction needs from a shard. Asking for it also locks its slot.
+/// Something that a transaction needs from a shard. Asking for it also takes its [lock](Need::lock).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Need {
     /// Only the lock on a slot.
@@ -58,6 +59,20 @@ impl Need {
             | Self::Watch(slot, _) => *slot,
             Self::Row(row) | Self::Range(RowRange { start: row, .. }) => rows::slot_of(row),
             Self::Chain(chain) => rows::slot_of(&chain.row),
+        }
+    }
+
+    /// The lock that comes with it; `None` for elements, which their key's lock protects.
+    #[must_use]
+    pub fn lock(&self) -> Option<Lock> {
+        match self {
+            Self::Slot(slot) => Some(Lock::Slot(*slot)),
+            Self::Shards(_) => Some(Lock::Shard),
+            Self::Row(row) => locks::of_row(row),
+            Self::Chain(chain) => locks::of_row(&chain.row),
+            Self::Range(range) => locks::of_range(range),
+            Self::Session(_, write) => Some(locks::of_session(&write.session)),
+            Self::Watch(_, watch) => Some(locks::of_watch(watch)),
         }
     }
 
@@ -116,7 +131,9 @@ impl Need {
                 watch.key.len()
             }
         };
-        request.slots.push(self.slot());
+        if matches!(self.lock(), Some(Lock::Slot(_))) {
+            request.slots.push(self.slot());
+        }
         ROW_BYTES + bytes
     }
 }

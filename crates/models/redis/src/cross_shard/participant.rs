@@ -8,7 +8,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use quorate_proto::{FetchedRange, RowRange};
+use quorate_proto::{BatchId, FetchedRange, RowRange};
 use quorate_request::SLOTS;
 use quorate_storage::engine::{EngineError, Pairs, View};
 
@@ -67,13 +67,18 @@ pub fn slot_of_key_row(encoded: &[u8]) -> Option<u16> {
 }
 
 /// The key of the row that holds a cross-shard batch's prepared writes. `space` is the shard's session space (the row
-/// prefix that a flush keeps).
+/// prefix that a flush keeps). The batches of one lane share a key, so that deleted rows do not pile up.
 #[must_use]
-pub fn prepared_key(space: Space) -> Vec<u8> {
-    prefix_of(PREPARED, space)
+pub fn prepared_key(space: Space, batch: BatchId) -> Vec<u8> {
+    let mut key = prefix_of(PREPARED, space);
+    if batch.lane > 0 {
+        key.extend_from_slice(&batch.coordinator.0.to_be_bytes());
+        key.push(batch.lane);
+    }
+    key
 }
 
-/// `[start, end)` around [`prepared_key`].
+/// `[start, end)` around each [`prepared_key`].
 #[must_use]
 pub fn prepared_range(space: Space) -> (Vec<u8>, Vec<u8>) {
     range_of(PREPARED, space)

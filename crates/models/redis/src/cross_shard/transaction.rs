@@ -12,6 +12,7 @@ use quorate_proto::{
 use quorate_request::{SLOTS, Unsplittable};
 use quorate_storage::engine::EngineError;
 
+use super::locks::slots_of_long_strings;
 use super::need::Need;
 use super::view::PartialView;
 use crate::apply::apply_to;
@@ -192,6 +193,7 @@ impl Transaction {
                 needs.extend(own.map(|slot| Need::Shards(slot..slot + 1)));
             }
         }
+        needs.extend(slots_of_long_strings(&self.work).into_iter().map(Need::Slot));
         needs
     }
 
@@ -487,7 +489,7 @@ pub fn only_write(work: &Work) -> Option<(u16, u64)> {
 pub fn question_about(request: &CrossShard) -> Option<Op> {
     let (slot, fingerprint) = only_write(&request.work)?;
     Some(Op::CrossShard(Box::new(CrossShard {
-        stream: request.stream,
         work: Work::Settle { slot, fingerprint },
+        ..*request
     })))
 }

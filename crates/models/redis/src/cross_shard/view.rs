@@ -20,13 +20,15 @@ use super::fetched::Fetched;
 use super::matching::{Filter, real_name};
 use super::need::{Need, SEQUENTIAL_ROWS_MAX};
 use super::recent::RecentKeys;
-use super::rows::{collection_of, space_of, with_space};
+use super::rows::{collection_of, slot_of, space_of, with_space};
 use super::speculation::{Guess, Speculation};
 use crate::collections::Tree;
 use crate::key_stats::CountRequest;
 use crate::keys::clocks::TransactionClock;
 use crate::keys::misses::{missed, missed_element};
-use crate::layout::{self, EntryTime, FETCHED, FLUSHED, tags, unsharded, without_space};
+use crate::layout::{
+    self, EntryTime, FETCHED, FLUSHED, Stored, generations_of, tags, unsharded, without_space,
+};
 
 /// Read-ahead: a missed range is fetched with this many rows, plus `AHEAD_FACTOR` for each row that the pass
 /// has read there.
@@ -223,6 +225,32 @@ impl<'a> PartialView<'a> {
     fn is_new(&self, row: &[u8]) -> bool {
         let stored_as = |generation| tags::toggle(generation, tags::of(generation));
         collection_of(row).is_some_and(|(_, generation)| stored_as(generation) > self.stored_generation())
+    }
+
+    /// The lock that a change of a row needs, unless the batch has it. `has_generations` says whether its transaction has
+    /// given out any.
+    pub(super) fn lock_for(&self, row: &[u8], value: Option<&Bytes>, has_generations: bool) -> Option<Need> {
+        let is_new = |generation| generation > self.stored_generation();
+        let has_new_generation = |row: &[u8]| match row[0] {
+            layout::DATA => value
+                .and_then(|value| Stored::decode(value).ok())
+                .is_some_and(|stored| generations_of(&stored).any(is_new)),
+            layout::ELEMENT | layout::GARBAGE => {
+                (row[3..].first_chunk()).is_some_and(|generation| is_new(u64::from_be_bytes(*generation)))
+            }
+            _ => false,
+        };
+        let row = without_space(row);
+        let mut need = match row[0] {
+            _ if has_generations && has_new_generation(&row) => Need::Slot(slot_of(&row)),
+            layout::DATA if self.fetched.has_locked(&row) || self.missed_rows.borrow().contains(&row) => {
+                return None;
+            }
+            layout::DATA => Need::outline(row),
+            kind if unsharded::KINDS.contains(&kind) => Need::Slot(slot_of(&row)),
+            _ => return None,
+        };
+        self.fetched.lacks(&mut need).then_some(need)
     }
 
     fn note_found(&self, row: &Bytes, value: &Bytes) {

@@ -19,6 +19,9 @@ use crate::layout::{
 #[must_use]
 pub fn feature_of_pair(key: &[u8], value: &Bytes) -> Option<Feature> {
     let kind = *key.first()?;
+    if kind == PREPARED && key.len() > HEADER_BYTES {
+        return Some(Feature::Coordinators);
+    }
     if needs_redis_8(kind, key.get(HEADER_BYTES..).unwrap_or_default(), value) {
         return Some(Feature::Redis8Behavior);
     }

@@ -80,7 +80,7 @@ pub(super) struct ShardClock {
     reading: ClockReading,
     /// The shard's time, which decides the deadlines set by cluster version 1.
     shard_ms: u64,
-    /// No write to a locked slot has a later time.
+    /// No write to a locked key has a later time.
     written_ms: u64,
     /// The batch's time in this shard, or a lower bound until it is chosen. It never goes back.
     time_ms: u64,
@@ -108,8 +108,8 @@ pub(crate) struct Clocks {
 }
 
 impl Clocks {
-    /// Records the answer to a LockSlots. Slots that were locked before have not been written since.
-    pub(crate) fn read(&mut self, locked: &LockedSlots, reading: ClockReading, has_new_slots: bool) {
+    /// Records the answer to a LockSlots. Keys that were locked before have not been written since.
+    pub(crate) fn read(&mut self, locked: &LockedSlots, reading: ClockReading, has_new_locks: bool) {
         let slots = locked.span.slots();
         let shard = self.shards.entry(slots.start).or_insert(ShardClock {
             end: slots.end,
@@ -120,7 +120,7 @@ impl Clocks {
             is_chosen: false,
         });
         shard.reading = reading;
-        if has_new_slots {
+        if has_new_locks {
             shard.shard_ms = locked.shard_ms;
             // After a leader's clock has run ahead, the shard's time stays ahead, and the batch's time might
             // never reach it.
@@ -167,7 +167,7 @@ impl Clocks {
         unconfirmed
     }
 
-    /// Whether a slot that was locked after the moment may have a write that is later than the batch's time.
+    /// Whether a key that was locked after the moment may have a write that is later than the batch's time.
     pub(crate) fn is_outdated(&self) -> bool {
         self.shards.values().any(|shard| shard.written_ms > shard.time_ms)
     }
@@ -176,6 +176,11 @@ impl Clocks {
     pub(crate) fn advance(&mut self) {
         self.moment = None;
         self.shards.values_mut().for_each(|shard| shard.is_chosen = false);
+    }
+
+    /// Whether the shard with this slot has answered the batch.
+    pub(crate) fn has_shard_of(&self, slot: u16) -> bool {
+        self.of(slot).is_some()
     }
 
     fn of(&self, slot: u16) -> Option<&ShardClock> {

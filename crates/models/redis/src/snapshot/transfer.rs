@@ -126,7 +126,7 @@ fn is_body(kind: u8, body: &[u8]) -> bool {
         ELEMENT => body.len() >= COLLECTION_BYTES,
         GARBAGE => body.len() == COLLECTION_BYTES,
         GENERATIONS => body.is_empty() || body == crate::layout::walk::WALK,
-        PREPARED => body.is_empty(),
+        PREPARED => matches!(body, [] | [_, _, _, _, _, _, _, _, 1..=u8::MAX]),
         kind => is_unsharded_body(kind, body),
     }
 }

@@ -182,6 +182,7 @@ impl Part {
         let (shard, term) = (ShardId(1), Default::default());
         let batch = BatchId {
             coordinator: shard,
+            lane: 1,
             term,
             number: 1,
         };
@@ -196,7 +197,8 @@ impl Part {
     fn fetch(&self, needs: &[Need], draft: &mut BatchExecutor, wall_ms: u64) -> usize {
         let (at, batch, lock_token) = self.names();
         let mut hold = LockSlots::new(at, batch, None);
-        for need in needs.iter().filter(|need| self.slots.contains(&need.slot())) {
+        let own = Vec::from_iter(needs.iter().filter(|need| self.slots.contains(&need.slot())));
+        for need in &own {
             need.add_to(&mut hold);
         }
         let mut fetcher = Fetcher::new(&self.engine, self.spaces, self.slots.clone(), ANSWER_BYTES_MAX);
@@ -216,7 +218,7 @@ impl Part {
             view: None,
         };
         let rows = held.rows.len() + held.ranges.iter().map(|range| range.rows.len()).sum::<usize>();
-        if hold.is_whole || !hold.slots.is_empty() {
+        if !own.is_empty() {
             let clock = ClockReading {
                 wall_ms,
                 asked_us: 0,

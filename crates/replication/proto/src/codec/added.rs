@@ -47,3 +47,4 @@ macro_rules! added {
 added!(bool, u64, Assertion, LockOptions);
 added!(Option<crate::ShardUsage>, Option<crate::StoreUsage>);
 added!(crate::MergeState);
+added!(u8, Vec<crate::Lock>);

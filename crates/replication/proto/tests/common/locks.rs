@@ -43,12 +43,42 @@ impl Gen {
                 return self.request(ForwardBody::Write(Op::Decide(Box::new(decide))));
             }
         };
-        let body = CrossShard {
-            stream: self.u64(),
-            work,
-        }
-        .into_body(kind.is_multiple_of(2));
+        let body = CrossShard::new(self.u64(), work).into_body(kind.is_multiple_of(2));
         self.request(body)
+    }
+    /// The messages that only a cluster with several coordinators has.
+    pub(crate) fn lane_messages(&mut self) -> [PeerMessage; 3] {
+        let transaction = CrossShard {
+            coordinator: 5,
+            ..CrossShard::new(self.u64(), Work::Each(Vec::new()))
+        };
+        let mut lock = LockSlots {
+            waits: true,
+            ..self.hold()
+        };
+        lock.batch.lane = 128;
+        let refused = vec![
+            Lock::Shard,
+            Lock::Slot(7),
+            Lock::Key {
+                slot: 9,
+                hash: 1 << 31,
+            },
+            Lock::Session(self.u64()),
+        ];
+        let answer = TimedLockedSlots {
+            refused,
+            ..self.timed_held()
+        };
+        assert_eq!(TimedLockedSlots::of(&answer.to_answer()).as_ref(), Some(&answer));
+        [
+            self.request(transaction.into_body(true)),
+            self.request(ForwardBody::Read(Query::LockSlots(Box::new(lock)))),
+            PeerMessage::Response(Response {
+                id: 1,
+                outcome: Outcome::Done(answer.to_answer()),
+            }),
+        ]
     }
     pub(crate) fn lock_message(&mut self, kind: u64) -> PeerMessage {
         let (at, batch, lock_token) = (self.slot_address(), self.batch_id(), self.lock_token());
@@ -130,6 +160,7 @@ impl Gen {
         TimedLockedSlots {
             held: self.held(),
             wall_ms: self.u64(),
+            refused: Vec::new(),
         }
     }
     pub(crate) fn looked(&mut self) -> OptimisticAnswer {
@@ -168,6 +199,7 @@ impl Gen {
     fn batch_id(&mut self) -> BatchId {
         BatchId {
             coordinator: ShardId(self.u64()),
+            lane: 0,
             term: self.term(),
             number: self.u64(),
         }

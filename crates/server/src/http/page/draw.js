@@ -118,8 +118,8 @@ function drawMap(cluster) {
     el("div.axis", null, el("span", null, "slot 0"), el("span", null, shards.some((shard) => shard.keys) ? "16383, then the other shards" : "16383")));
 }
 
-function drawShards({ nodes, shards: withKeys, coordinator }, shown) {
-  const shards = coordinator ? [...withKeys, coordinator] : withKeys;
+function drawShards({ nodes, shards: withKeys, coordinators }, shown) {
+  const shards = [...withKeys, ...coordinators];
   const choices = [["all", "all shards"], ["unwell", "those that are not well"], ...nodes.flatMap(({ id }) => [[`on ${id}`, `those on node ${id}`], [`led ${id}`, `those that node ${id} leads`]])];
   const chosen = $("which").value;
   fill($("which"), choices.map(([value, text]) => el("option", { value }, text)));

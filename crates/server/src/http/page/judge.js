@@ -6,10 +6,12 @@ function survey(overview, told, registry) {
   const here = overview.status.node;
   const nodes = surveyNodes(overview.status, told, registry);
   const all = surveyShards(overview, told, nodes);
-  // The controller and the coordinator hold no keys, and are not counted as shards.
+  // The controller and the coordinators hold no keys, and are not counted as shards.
   const controller = all.find((shard) => shard.id === 0);
-  const coordinator = all.find((shard) => shard.keys === "coordinator");
-  const shards = all.filter((shard) => shard !== controller && shard !== coordinator);
+  const coordinators = all.filter((shard) => shard.keys?.startsWith("coordinator"));
+  // Findings speak of one coordinator, so that is the one that fares worst.
+  const coordinator = coordinators.find((shard) => !shard.isLed) ?? coordinators.find((shard) => shard.lacks) ?? coordinators[0];
+  const shards = all.filter((shard) => shard !== controller && !coordinators.includes(shard));
   for (const node of nodes.values()) {
     node.holds = shards.filter((shard) => shard.stores.includes(node.id));
     node.leads = node.holds.filter((shard) => shard.leader === node.id);
@@ -21,6 +23,7 @@ function survey(overview, told, registry) {
     shards,
     controller,
     coordinator,
+    coordinators,
   };
 }
 

@@ -100,7 +100,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "a subscriber gets messages in the order of their commands",
         file: "crates/cluster/store/src/store/coordinate.rs",
-        original: "&& `self.services.pubsub.receipts.is_settled(replica.descriptor().shard)`;",
+        original: "let has_receipts = `self.services.pubsub.receipts.is_settled(descriptor.shard)`;",
         replacement: "true",
     },
     Mutant {
@@ -109,7 +109,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "E12: a shard that asks for a decision frees its keys before the subscribers have the messages",
         suite: "batches",
         check: "a subscriber gets messages in the order of their commands",
-        file: "crates/cluster/store/src/model/coordinator/mod.rs",
+        file: "crates/cluster/store/src/model/coordinator/leader.rs",
         original: "return `(!is_under_way).then_some(true)`;",
         replacement: "Some(true)",
     },

@@ -32,9 +32,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "C15: a read passes the lock on one of its later keys",
         suite: "batches",
         check: REPLY,
-        file: "crates/models/redis/src/routing.rs",
-        original: "Query::Run(run) => `(Some(run), None)`,",
-        replacement: "(None, slot_of_query(query))",
+        file: "crates/cluster/store/src/model/redis/participant/footprint.rs",
+        original: "of_keys(`run.keys.iter()`.chain(",
+        replacement: "run.keys[..run.keys.len().min(1)].iter()",
     },
     Mutant {
         area: AREA,
@@ -83,7 +83,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: REPLY,
         file: "crates/cluster/store/src/model/redis/participant/locks.rs",
-        original: "`self.queue.writes_slot_of(query)`",
+        original: "`conflict(&self.queue.written, &footprint)`",
         replacement: "false",
     },
     Mutant {

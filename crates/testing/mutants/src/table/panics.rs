@@ -40,7 +40,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/model/coordinator/batch.rs",
-        original: "let is_alone = `self.members.len() == 1`;",
+        original: "let is_alone = `self.admitted.members.len() == 1`;",
         replacement: "true",
     },
 ];

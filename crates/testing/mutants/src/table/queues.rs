@@ -170,8 +170,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "scenes",
         check: "every request is answered by its deadline",
         file: "crates/cluster/store/src/model/redis/sequencer.rs",
-        original: "`expired.extend(self.waits.reservations.take_expired(timeouts).map(Waiting::Write));`",
-        replacement: "",
+        original: "`Vec::from_iter(self.waits.reservations.take_expired(timeouts).map(Waiting::Write))`",
+        replacement: "Vec::new()",
     },
     Mutant {
         area: "waits",

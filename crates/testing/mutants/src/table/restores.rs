@@ -32,8 +32,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "restores",
         check: CHECK,
         file: "crates/archive/src/replay/batches.rs",
-        original: "Op::Prepare(prepare) if `!cut.has(shard, index)` &&",
-        replacement: "false",
+        original: "Op::Prepare(prepare) => `steps.required.push((prepare.batch, at))`,",
+        replacement: "()",
     },
     Mutant {
         area: "restores",
@@ -42,7 +42,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "restores",
         check: CHECK,
         file: "crates/archive/src/replay/batches.rs",
-        original: "|(batch, ..)| `is_absent(batch)`",
+        original: "filter(|(batch, _)| `is_absent(batch)`)",
         replacement: "false",
     },
     Mutant {

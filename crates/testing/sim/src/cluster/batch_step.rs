@@ -4,10 +4,13 @@
 use quorate_proto::{Command, ForwardBody, Op, PeerMessage, Query};
 use quorate_raft::{Entry, Payload};
 
+use super::Turn;
+use crate::counts::TransactionCounts;
+
 /// A step of a cross-shard batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BatchStep {
-    /// The coordinator locks slots and reads them.
+    /// The coordinator locks keys and reads them.
     LockSlots,
     /// The coordinator unlocks a shard that it has only read.
     Release,
@@ -60,4 +63,18 @@ impl BatchStep {
             _ => None,
         }
     }
+}
+
+/// Counts what a turn shows of several coordinators.
+pub(super) fn count(counts: &mut TransactionCounts, turn: &Turn) {
+    let is_spread = |message: &PeerMessage| {
+        matches!(message, PeerMessage::Request(request)
+            if matches!(&request.body, ForwardBody::Write(Op::CrossShard(sent)) if sent.coordinator > 0))
+    };
+    counts.spread += turn
+        .sends
+        .iter()
+        .filter(|(_, message)| is_spread(message))
+        .count() as u64;
+    counts.conflicts += turn.batch_conflicts;
 }

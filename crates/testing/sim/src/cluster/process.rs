@@ -363,6 +363,7 @@ impl Process {
             .skip(1)
             .for_each(|store| counters.add_shown(store.counters()));
         turn.used_lease = counters.reads_by_lease > self.counters.reads_by_lease;
+        turn.batch_conflicts = counters.batch_conflicts - self.counters.batch_conflicts;
         turn.follower_reads = counters.reads_by_follower - self.counters.reads_by_follower;
         self.counters = counters;
         turn

@@ -93,6 +93,8 @@ pub(crate) struct Turn {
     pub(crate) ticked: bool,
     /// Whether a read was served under a lease.
     pub(crate) used_lease: bool,
+    /// How many transactions have left a batch because of a conflict.
+    pub(crate) batch_conflicts: u64,
     /// The number of follower reads served.
     pub(crate) follower_reads: u64,
     pub(crate) coverage: Coverage,

@@ -300,6 +300,7 @@ fn store_options(seed: u64, profile: Profile, rng: &mut Rng) -> StoreOptions {
         requests_max: if rng.one_in(8) { 2 } else { 1_000 },
         answers_bytes_max: StoreOptions::default().answers_bytes_max,
         work_rows_max: *Rng::new(seed ^ 0x10B5).pick(&[0, 2, 8, 32, 1024, 1024]),
+        coordinators_min: *Rng::new(seed ^ 0xC00D).pick(&[1, 2, 3, 4]),
         low_space_bytes: 64 << 10,
         // Short enough for shards to hibernate in the idle periods.
         sleep_after_ticks: *Rng::new(seed ^ 0x51EE_9E25).pick(&[0, 2, 2, 3, 5, 12]),

@@ -1,23 +1,32 @@
 //! The state machine of one cross-shard batch.
 //!
-//! A script's keys are not all known in advance. So the batch alternates between locking slots, which also fetches
+//! A script's keys are not all known in advance. So the batch alternates between locking keys, which also fetches
 //! their rows, and a *pass*, which executes its transactions on the rows fetched so far. Once no transaction misses a
 //! row, the batch commits in two phases. A transaction that needs many round trips gets batches of its own, each for a
 //! time slice. One that needs too much data is refused.
 //!
 //! Codes such as O4 name rules in `docs/internals/rules.md`.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use quorate_model_redis::cross_shard::{BatchExecutor, ClockReading, LocalTime, RecentKeys, Signals};
-use quorate_proto::{Answer, BatchId, CommandError, LockedSlots, Outcome, TimedLockedSlots, Work};
+use quorate_model_redis::cross_shard::locks::LockSet;
+use quorate_model_redis::cross_shard::{BatchExecutor, ClockReading, LocalTime, Need, RecentKeys, Signals};
+use quorate_proto::{
+    Answer, BatchId, CommandError, Lock, LockSlots, LockedSlots, Outcome, TimedLockedSlots, Work,
+};
+use quorate_raft::Index;
 
+use super::admission::Admitted;
+use super::conflicts::Refused;
 use super::decisions::Decisions;
 use super::io::{Environment, Outbox};
+use super::member::Member;
+use super::pace::Pace;
 use super::participants::Participants;
 use super::pass::{Pass, PassResult};
-use super::queue::{Member, Queue};
+use super::queue::Queue;
 use super::read_ahead::ReadAhead;
 use crate::api::{ClientOutcome, Refusal};
 use crate::time::Times;
@@ -53,27 +62,45 @@ const KEYS_MS_MAX: usize = 3_000;
 pub(super) struct Batch {
     pub(super) id: BatchId,
     /// The transactions, in order. Those that the executor has completed come first.
-    pub(super) members: Vec<Member>,
+    pub(super) admitted: Admitted,
+    /// The locks that it has asked for or is about to. No other batch of its coordinator begins with one of them.
+    pub(super) locks: LockSet,
+    pub(super) refused: Refused,
     /// Holds the fetched rows and the results so far. Moved into the pass while one runs.
     pub(super) executor: Box<BatchExecutor>,
-    participants: Participants,
-    phase: Phase,
+    pub(super) participants: Participants,
+    pub(super) phase: Phase,
+    pub(super) created_us: u64,
     /// When the first pass began, by the monotonic clock.
     began_us: Option<u64>,
     /// When the outstanding `LockSlots` requests were sent. No others are sent until all are answered.
-    asked_us: u64,
+    pub(super) asked_us: u64,
     passes: u32,
     /// How often rows were asked for after the first pass.
     fetches: u32,
     /// Whether the batch will still admit the transactions that arrive while it waits for its first locks.
     is_open: bool,
     is_killed: bool,
+    /// Whether one of its steps has turned out slow.
+    pub(super) is_slow: bool,
     failure: Option<End>,
 }
 
-enum Phase {
+/// What a batch shares with the other batches of its coordinator.
+pub(super) struct Shared<'a> {
+    pub(super) queue: &'a mut Queue,
+    pub(super) decisions: &'a mut Decisions,
+    pub(super) ahead: &'a mut ReadAhead,
+    pub(super) pace: &'a mut Pace,
+    pub(super) others: &'a VecDeque<Batch>,
+    /// Whether a decision that publishes may be proposed now.
+    pub(super) may_publish: bool,
+}
+
+pub(super) enum Phase {
     Locking,
     Running {
+        since_us: u64,
         signals: Signals,
         /// How many misses the pass had at the last tick.
         misses: usize,
@@ -83,7 +110,13 @@ enum Phase {
     /// Prepare and Release are sent. Holds one slot of each written shard.
     Voting(Vec<u16>),
     /// Decide is proposed, so only the log can end the batch.
-    Deciding(Vec<u16>),
+    Deciding {
+        written: Vec<u16>,
+        publishes: bool,
+        since_us: u64,
+        /// The end of the log at the first step after the proposal.
+        log_end: Option<Index>,
+    },
 }
 
 /// How a batch ends.
@@ -99,71 +132,140 @@ pub(super) enum End {
 }
 
 impl Batch {
-    pub(super) fn new(id: BatchId, members: Vec<Member>, now_us: u64) -> Self {
+    pub(super) fn new(id: BatchId, admitted: Admitted, now_us: u64) -> Self {
         let mut batch = Self {
             id,
-            members,
+            locks: admitted
+                .members
+                .iter()
+                .flat_map(|member| member.locks.iter())
+                .collect(),
+            admitted,
+            refused: Refused::default(),
             executor: Box::default(),
             participants: Participants::new(id, now_us),
             phase: Phase::Locking,
+            created_us: now_us,
             began_us: None,
             asked_us: now_us,
             passes: 0,
             fetches: 0,
             is_open: true,
             is_killed: false,
+            is_slow: false,
             failure: None,
         };
-        if batch.members[0].has_panicked {
+        if batch.members()[0].has_panicked {
             batch.refuse_next(quorate_model_common::panics::REPLY);
         }
         batch
     }
 
+    pub(super) fn members(&self) -> &[Member] {
+        &self.admitted.members
+    }
+
     pub(super) fn is_deciding(&self) -> bool {
-        matches!(self.phase, Phase::Deciding(_))
+        matches!(self.phase, Phase::Deciding { .. })
+    }
+
+    /// Whether its decision is proposed, and has messages.
+    pub(super) fn is_publishing(&self) -> bool {
+        matches!(self.phase, Phase::Deciding { publishes: true, .. })
+    }
+
+    pub(super) fn waits_for_locks(&self) -> bool {
+        self.admitted.kind.waits
     }
 
     /// Advances the batch until it must wait. Returns how it ended, if it has.
     pub(super) fn step(
         &mut self,
         env: &Environment<'_>,
-        (queue, decisions, ahead): (&mut Queue, &mut Decisions, &mut ReadAhead),
+        shared: &mut Shared<'_>,
         out: &mut Outbox,
     ) -> Option<End> {
+        if self.is_deciding() {
+            return self.follow_decision(env, shared, out);
+        }
+        if self.regroups(env, shared.pace) {
+            self.fail(End::Dropped);
+        }
         loop {
             match &self.phase {
-                Phase::Deciding(_) if !env.has_applied_all => return None,
-                Phase::Deciding(written) if decisions.is_kept(self.id) => {
-                    decisions.finish(self.id, written.clone(), out);
-                    return Some(End::Committed);
-                }
-                // Raft did not accept the Decide entry.
-                Phase::Deciding(_) => return Some(End::Refused),
                 _ if self.failure.is_some() => return self.failure,
                 _ if self.has_lost_members() => return Some(End::Dropped),
-                Phase::Running { .. } => return None,
+                Phase::Running { .. } | Phase::Deciding { .. } => return None,
                 _ if !self.participants.have_answered() => return None,
                 _ if self.is_in_commit_wait(env.times.mono_us) => return None,
-                Phase::Locking => self.go_on(env, queue, ahead, out),
+                Phase::Locking => self.go_on(env, shared, out),
                 Phase::Voting(written) if written.is_empty() => return Some(End::Committed),
+                Phase::Voting(_) if !shared.may_publish && !self.participants.left_to_decision.is_empty() => {
+                    return None;
+                }
                 Phase::Voting(written) => {
-                    let publications = std::mem::take(&mut self.participants.left_to_decision);
-                    decisions.propose(Some((self.id, written.clone())), publications, out);
-                    self.phase = Phase::Deciding(written.clone());
+                    let (written, publications) = (
+                        written.clone(),
+                        std::mem::take(&mut self.participants.left_to_decision),
+                    );
+                    let (publishes, commits) = (!publications.is_empty(), Some((self.id, written.clone())));
+                    shared.decisions.propose(env.shard, commits, publications, out);
+                    self.phase = Phase::Deciding {
+                        written,
+                        publishes,
+                        since_us: env.times.mono_us,
+                        log_end: None,
+                    };
                     return None;
                 }
             }
         }
     }
 
+    /// Ends the batch once its Decide is applied and its messages have their receipts (E12), or once the log shows that
+    /// Raft did not accept the entry.
+    fn follow_decision(
+        &mut self,
+        env: &Environment<'_>,
+        shared: &mut Shared<'_>,
+        out: &mut Outbox,
+    ) -> Option<End> {
+        let Phase::Deciding {
+            written,
+            publishes,
+            since_us,
+            log_end,
+        } = &mut self.phase
+        else {
+            unreachable!("{} has proposed no decision", self.id)
+        };
+        if !shared.decisions.is_kept(self.id) {
+            let log_end = env.log_end.min(*log_end.get_or_insert(env.log_end));
+            return (env.applied >= log_end).then_some(End::Refused);
+        }
+        if *publishes && !env.has_receipts {
+            return None;
+        }
+        shared.pace.note_commit(env.times.mono_us - *since_us);
+        shared.decisions.finish(self.id, std::mem::take(written), out);
+        Some(End::Committed)
+    }
+
+    /// When the batch needs a step although no message may come.
+    pub(super) fn alarm_us(&self, now_us: u64, pace: &Pace) -> Option<u64> {
+        let commit_wait = self
+            .is_in_commit_wait(now_us)
+            .then(|| self.executor.times_reached_us());
+        commit_wait.into_iter().chain(self.slow_from_us(pace)).min()
+    }
+
     /// Whether the batch must wait for a leader's clock to reach its time (T5).
     ///
     /// The votes need not wait: a shard in which a key was found expired is written, and so stays locked until the
     /// decision. Only a listing hides expired keys of a shard that it releases.
-    pub(super) fn is_in_commit_wait(&self, now_us: u64) -> bool {
+    fn is_in_commit_wait(&self, now_us: u64) -> bool {
         let have_all_run = || {
-            self.members[self.executor.count()..]
+            self.admitted.members[self.executor.count()..]
                 .iter()
                 .all(Member::is_answered)
         };
@@ -173,20 +275,24 @@ impl Batch {
 
     /// Whether no client waits for the batch, or it contains the effects of a transaction that has already timed out.
     fn has_lost_members(&self) -> bool {
-        self.members.iter().all(Member::is_answered)
-            || self.members[..self.executor.count()]
+        self.admitted.members.iter().all(Member::is_answered)
+            || self.admitted.members[..self.executor.count()]
                 .iter()
                 .any(Member::is_answered)
     }
 
     /// Once all lock requests are answered: asks for votes, fetches more rows, or begins a pass.
-    fn go_on(&mut self, env: &Environment<'_>, queue: &mut Queue, ahead: &mut ReadAhead, out: &mut Outbox) {
-        let ran = self.executor.count();
-        if self.members.get(ran).is_some_and(Member::is_answered) {
+    fn go_on(&mut self, env: &Environment<'_>, shared: &mut Shared<'_>, out: &mut Outbox) {
+        self.remove_refused(env, shared, out);
+        if self.has_lost_members() {
+            return;
+        }
+        let (ran, queue) = (self.executor.count(), &mut *shared.queue);
+        if self.admitted.members.get(ran).is_some_and(Member::is_answered) {
             self.executor.refusal = None;
         }
-        self.members.retain(|member| !member.is_answered());
-        if ran == self.members.len() {
+        self.admitted.members.retain(|member| !member.is_answered());
+        if ran == self.admitted.members.len() {
             let written =
                 self.participants
                     .ask_for_votes(env, &self.executor, self.lock_timeout_ms(env), out);
@@ -196,31 +302,35 @@ impl Batch {
         let (all, pages) = (self.executor.fetched.bytes(), self.executor.fetched.page_bytes());
         let is_too_large = all - pages > FETCHED_BYTES_MAX || pages > FETCHED_PAGE_BYTES_MAX;
         if self.executor.refusal.is_none() && (self.is_long(env.times.mono_us) || is_too_large) {
-            let next = &mut self.members[ran];
+            let next = &mut self.admitted.members[ran];
             if ran > 0 || is_too_large && !std::mem::replace(&mut next.is_alone, true) {
                 return self.cut(ran, queue);
             }
             self.cut(1, queue);
             if is_too_large {
                 self.refuse_next(READS_TOO_MUCH);
-            } else if self.has_run_for(self.members[0].time_slice_us(), env.times.mono_us) {
-                // C14: others may be waiting for the coordinator, or for the locked slots.
-                self.members[0].preempt(&self.executor.fetched);
+            } else if self.has_run_for(self.admitted.members[0].time_slice_us(), env.times.mono_us) {
+                // C14: others may be waiting for its keys.
+                self.admitted.members[0].preempt(&self.executor.fetched);
                 return self.fail(End::Dropped);
             }
         }
         self.asked_us = env.times.mono_us;
-        self.fetch(env, queue, ahead, out);
+        self.fetch(env, queue, shared.ahead, out);
         if !self.participants.have_answered() {
             self.fetches += u32::from(self.passes > 0);
             return;
         }
-        if let Some(need) = self.members[ran].needs.first() {
-            self.members[ran].waits_for = Some((env.shard_of)(need.slot()));
+        if let Some(need) = self.admitted.members[ran].needs.first() {
+            self.admitted.members[ran].waits_for = Some((env.shard_of)(need.slot()));
             self.cut(ran, queue);
         } else if std::mem::take(&mut self.is_open) {
             // The first locks had to wait for the previous batch, whose clients have sent new transactions by now.
-            queue.admit(env, &mut self.members, out);
+            let known = self.members().len();
+            queue.admit(&mut self.admitted, (shared.others, shared.pace), env, out);
+            let new = &self.admitted.members[known..];
+            self.locks
+                .extend(new.iter().flat_map(|member| member.locks.iter()));
         } else {
             self.begin_pass(env, out);
         }
@@ -233,27 +343,29 @@ impl Batch {
 
     /// Keeps the first `kept` transactions and returns the rest to the queue.
     fn cut(&mut self, kept: usize, queue: &mut Queue) {
-        queue.put_back(self.members.split_off(kept));
+        queue.put_back(self.admitted.members.split_off(kept));
     }
 
     fn refuse_next(&mut self, error: &'static str) {
         self.executor.refusal = Some(error);
-        self.members[self.executor.count()].needs.clear();
+        self.admitted.members[self.executor.count()].needs.clear();
     }
 
     /// Locks and fetches the rows that the transactions lack, except from unresponsive shards.
     fn fetch(&mut self, env: &Environment<'_>, queue: &Queue, ahead: &mut ReadAhead, out: &mut Outbox) {
-        for member in &mut self.members {
+        for member in &mut self.admitted.members {
             member.divide_needs(env);
             member.needs.retain_mut(|need| self.executor.fetched.lacks(need));
         }
-        let needs = self.members.iter().flat_map(|member| &member.needs);
+        let needs = self.admitted.members.iter().flat_map(|member| &member.needs);
+        self.locks.extend(needs.clone().filter_map(Need::lock));
         let lock_timeout_ms = self.lock_timeout_ms(env);
         for (shard, mut lock) in self.participants.lock_requests(env, needs) {
             if lock.lock_token.is_some() || !queue.is_unresponsive(env, shard) {
-                if let Work::Moment { view, .. } = *self.members[0].transaction.work() {
+                if let Work::Moment { view, .. } = *self.admitted.members[0].transaction.work() {
                     (lock.opens_view, lock.listing) = (view == 0, (view > 0).then_some(view));
                 }
+                lock.waits = self.waits_for_locks() && self.id.lane > 0;
                 ahead.add_to(&mut lock);
                 self.participants.lock(lock, lock_timeout_ms, out);
             }
@@ -262,8 +374,9 @@ impl Batch {
 
     /// How long a shard may take to answer a `LockSlots`.
     fn lock_timeout_ms(&self, env: &Environment<'_>) -> u32 {
-        let failures = self.members.iter().map(|member| member.failures).max();
+        let failures = self.admitted.members.iter().map(|member| member.failures).max();
         let keys: usize = self
+            .admitted
             .members
             .iter()
             .map(|member| member.transaction.work().keys().count() + member.resumes_with.len())
@@ -302,7 +415,7 @@ impl Batch {
     }
 
     fn run_pass(&mut self, signals: Signals, env: &Environment<'_>, out: &mut Outbox) {
-        let left = &self.members[self.executor.count()..];
+        let left = &self.admitted.members[self.executor.count()..];
         out.output.passes.push(Pass {
             batch: self.id,
             transactions: left
@@ -317,6 +430,7 @@ impl Batch {
             signals: signals.clone(),
         });
         self.phase = Phase::Running {
+            since_us: env.times.mono_us,
             signals,
             misses: 0,
             missing_ticks: 0,
@@ -334,7 +448,7 @@ impl Batch {
         if self.executor.is_full || self.is_killed || self.has_run_for(RUNNING_US_MAX, now_us) {
             self.cut(ran + passed.missed.len(), queue);
         }
-        let (completed, others) = self.members.split_at_mut(ran);
+        let (completed, others) = self.admitted.members.split_at_mut(ran);
         completed.iter_mut().for_each(|member| member.needs.clear());
         for (member, needs) in others.iter_mut().zip(passed.missed) {
             member.add_needs(needs);
@@ -345,34 +459,53 @@ impl Batch {
         }
     }
 
-    /// Handles the response to a `LockSlots` for `slots`. `None` means all slots of the shard.
-    pub(super) fn held(&mut self, times: Times, slot: u16, slots: Option<&[u16]>, outcome: &ClientOutcome) {
+    /// Handles the response to a `LockSlots` that was routed by `slot` and asked for all of `slots`. `None` means all of the
+    /// shard.
+    pub(super) fn held(
+        &mut self,
+        times: Times,
+        (slot, mut slots): (u16, Option<Vec<u16>>),
+        outcome: &ClientOutcome,
+        pace: &mut Pace,
+    ) {
         let ClientOutcome::Done(answer) = outcome else {
             return self.fail(End::Unresponsive(slot));
         };
         if *answer == Answer::Error(CommandError::Internal) {
             // O4: the shard cannot tell which transaction's rows made it panic, so each is retried in a batch of its
             // own.
-            let is_alone = self.members.len() == 1;
-            for member in &mut self.members {
+            let is_alone = self.admitted.members.len() == 1;
+            for member in &mut self.admitted.members {
                 (member.is_alone, member.has_panicked) = (true, is_alone);
             }
             return self.fail(End::Refused);
         }
-        let timed = TimedLockedSlots::of(answer)
-            .map(|TimedLockedSlots { held, wall_ms }| (held, wall_ms, self.asked_us));
+        if *answer == LockSlots::BUSY {
+            self.refused.requests.push(slot);
+            return self.participants.succeeded(slot);
+        }
+        let timed = TimedLockedSlots::of(answer).map(|timed| {
+            self.refused.locks.extend(timed.refused.iter().copied());
+            if let Some(slots) = &mut slots {
+                slots.retain(|slot| !timed.refused.contains(&Lock::Slot(*slot)));
+            }
+            (timed.held, timed.wall_ms, self.asked_us)
+        });
         // In earlier cluster versions a leader does not report its clock, so this node's clock is used instead.
         let timed = timed.or_else(|| Some((LockedSlots::of(answer)?, times.wall_ms, times.mono_us)));
         let Some((held, wall_ms, asked_us)) = timed.filter(|(held, ..)| self.participants.join(held)) else {
             return self.fail(End::Refused);
         };
         self.participants.succeeded(slot);
+        if !self.waits_for_locks() {
+            pace.note_answer(held.lock_token.shard, times.mono_us - self.asked_us);
+        }
         let clock = ClockReading {
             wall_ms,
             asked_us,
             answered_us: times.mono_us,
         };
-        self.executor.fetched.add(slots, held, clock);
+        self.executor.fetched.add(slots.as_deref(), held, clock);
     }
 
     /// Handles a vote: the response to a Prepare or a Release.
@@ -382,6 +515,7 @@ impl Batch {
             (ClientOutcome::Done(_), _) => self.fail(End::Refused),
             (ClientOutcome::NotApplied(Refusal::DiskFull), Some((slots, _))) => {
                 for (member, _) in self
+                    .admitted
                     .members
                     .iter_mut()
                     .zip(self.executor.needs_space(slots))
@@ -409,7 +543,7 @@ impl Batch {
         if !matches!(self.phase, Phase::Running { .. }) {
             return is_old && self.kill_next();
         }
-        self.is_killed = is_old && self.members.iter().any(|member| member.transaction.has_script());
+        self.is_killed = is_old && self.admitted.members.iter().any(|member| member.has_script);
         if self.is_killed {
             self.stop_pass();
         }
@@ -418,8 +552,8 @@ impl Batch {
 
     /// Between two passes, refuses the next transaction if it has a script. Returns whether it did.
     fn kill_next(&mut self) -> bool {
-        let next = self.members.get(self.executor.count());
-        let has_script = next.is_some_and(|next| next.transaction.has_script());
+        let next = self.admitted.members.get(self.executor.count());
+        let has_script = next.is_some_and(|next| next.has_script);
         if has_script {
             self.refuse_next(KILLED);
         }
@@ -442,6 +576,7 @@ impl Batch {
             signals,
             misses,
             missing_ticks,
+            ..
         } = &mut self.phase
             && let found @ 1.. = signals.misses.load(Ordering::Relaxed)
         {
@@ -456,15 +591,15 @@ impl Batch {
     /// Replies to the clients of a committed batch. No result leaves the batch anywhere else (C11).
     pub(super) fn reply(mut self, out: &mut Outbox) {
         assert_eq!(
-            self.members.len(),
+            self.admitted.members.len(),
             self.executor.count(),
             "{:?} commits what has run",
             self.id
         );
         out.output.committed += 1;
-        out.output.transactions += self.members.len() as u64;
+        out.output.transactions += self.admitted.members.len() as u64;
         out.output.key_counts += self.executor.key_counts();
-        for (member, outcome) in self.members.iter_mut().zip(self.executor.outcomes()) {
+        for (member, outcome) in self.admitted.members.iter_mut().zip(self.executor.outcomes()) {
             member.answer(outcome.clone(), out);
         }
     }
@@ -474,6 +609,6 @@ impl Batch {
         self.stop_pass();
         self.participants.abort(out);
         out.output.aborted += 1;
-        self.members
+        self.admitted.members
     }
 }

@@ -21,7 +21,9 @@ use crate::pending::search::{Search, Searcher};
 
 fn row_of(space: Space, batch: BatchId) -> Vec<u8> {
     let numbers = [batch.coordinator.0, batch.term.0, batch.number];
-    control_key(space, numbers.map(u64::to_be_bytes).as_flattened())
+    let mut row = control_key(space, numbers.map(u64::to_be_bytes).as_flattened());
+    row.extend(Some(batch.lane).filter(|lane| *lane > 0));
+    row
 }
 
 pub(crate) fn apply(txn: &mut Txn<'_>, space: Space, decide: &Decide) {
@@ -42,12 +44,14 @@ pub(crate) fn kept((view, space): (&dyn View, Space)) -> Result<BTreeMap<BatchId
     let mut all = BTreeMap::new();
     for pair in view.scan(&start, &end) {
         let (row, slots) = pair?;
-        let numbers = row[HEADER_BYTES..].as_chunks().0.first_chunk();
+        let (numbers, lane) = row[HEADER_BYTES..].as_chunks();
         let [shard, term, number] = numbers
+            .first_chunk()
             .ok_or_else(|| malformed("decision"))?
             .map(u64::from_be_bytes);
         let batch = BatchId {
             coordinator: ShardId(shard),
+            lane: lane.first().copied().unwrap_or(0),
             term: Term(term),
             number,
         };
@@ -71,7 +75,7 @@ pub(super) struct Decisions {
     failed: Vec<(BatchId, u16)>,
     finished: Vec<BatchId>,
     /// Batches whose rows are proposed for deletion. Raft may have refused the proposal.
-    forgetting: Vec<BatchId>,
+    forgetting: BTreeSet<BatchId>,
 }
 
 impl Decisions {
@@ -99,10 +103,10 @@ impl Decisions {
     pub(super) fn applied(&mut self, decide: &Decide) {
         if self.are_loaded {
             self.kept.extend(decide.commits.iter().map(|(batch, _)| batch));
-            decide
-                .forgets
-                .iter()
-                .for_each(|batch| _ = self.kept.remove(batch));
+            for batch in &decide.forgets {
+                self.kept.remove(batch);
+                self.forgetting.remove(batch);
+            }
         }
     }
 
@@ -112,17 +116,14 @@ impl Decisions {
 
     /// Called when the whole log is applied. Deletions that did not take effect are queued again.
     pub(super) fn catch_up(&mut self) {
-        self.finished.extend(
-            self.forgetting
-                .drain(..)
-                .filter(|batch| self.kept.contains(batch)),
-        );
+        self.finished.extend(std::mem::take(&mut self.forgetting));
     }
 
     /// Proposes a Decide that commits a batch, if given, and deletes finished decisions. `publications` are the batch's
     /// messages.
     pub(super) fn propose(
         &mut self,
+        shard: ShardId,
         commits: Option<(BatchId, Vec<u16>)>,
         publications: Vec<Publication>,
         out: &mut Outbox,
@@ -131,11 +132,12 @@ impl Decisions {
         self.forgetting.extend(&forgets);
         if commits.is_some() || !forgets.is_empty() {
             let decide = Box::new(Decide { commits, forgets });
-            out.output.proposals.push(if publications.is_empty() {
+            let op = if publications.is_empty() {
                 Op::Decide(decide)
             } else {
                 Op::DecideAndPublish { decide, publications }
-            });
+            };
+            out.output.proposals.push((shard, op));
         }
     }
 
@@ -146,19 +148,19 @@ impl Decisions {
         self.unfinished.insert(batch, slots);
     }
 
-    pub(super) fn shard_finished(&mut self, batch: BatchId, slot: u16) {
+    /// Handles the response to a Finish.
+    pub(super) fn shard_answered(&mut self, batch: BatchId, slot: u16, has_finished: bool) {
         let Some(left) = self.unfinished.get_mut(&batch) else {
             return;
         };
+        if !has_finished {
+            return self.failed.push((batch, slot));
+        }
         left.retain(|other| *other != slot);
         if left.is_empty() {
             self.unfinished.remove(&batch);
             self.finished.push(batch);
         }
-    }
-
-    pub(super) fn shard_failed(&mut self, batch: BatchId, slot: u16) {
-        self.failed.push((batch, slot));
     }
 
     pub(super) fn tick(&mut self, out: &mut Outbox) {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use quorate_model_redis::KeyCounts;
 use quorate_proto::{BatchId, Finish, ForwardBody, Op, Outcome};
+use quorate_raft::Index;
 use quorate_request::Address;
 use quorate_storage::ShardId;
 
@@ -22,6 +23,12 @@ pub(super) const BACKGROUND_MS: u32 = 1_000;
 
 /// What the coordinator needs to know about its store and replica during a step.
 pub(crate) struct Environment<'a> {
+    /// The coordinator's shard.
+    pub(crate) shard: ShardId,
+    /// Whether it is the first coordinator, which takes the transactions that have met a conflict.
+    pub(crate) is_first: bool,
+    /// Whether all shards lock by key and take several batches at once.
+    pub(crate) has_lanes: bool,
     pub(crate) times: Times,
     pub(crate) timeouts: Timeouts,
     pub(crate) election_us: u64,
@@ -30,6 +37,11 @@ pub(crate) struct Environment<'a> {
     /// Whether the replica has applied its whole log, which ends with an entry of its own, and the messages in it have their
     /// receipts (E12).
     pub(crate) has_applied_all: bool,
+    pub(crate) applied: Index,
+    /// The last index that the replica has given to an entry.
+    pub(crate) log_end: Index,
+    /// Whether the messages of all applied entries have their receipts.
+    pub(crate) has_receipts: bool,
     pub(crate) is_handing_over: bool,
     /// The shard of a slot, as far as the store knows.
     pub(crate) shard_of: &'a dyn Fn(u16) -> ShardId,
@@ -44,25 +56,43 @@ pub(crate) struct Output {
     pub(crate) answers: Vec<(Waiter, Outcome)>,
     pub(crate) requests: Vec<ClientRequest>,
     /// Entries to propose in this iteration of the event loop, or never (C7).
-    pub(crate) proposals: Vec<Op>,
+    pub(crate) proposals: Vec<(ShardId, Op)>,
     pub(crate) passes: Vec<Pass>,
     pub(crate) committed: u64,
     pub(crate) aborted: u64,
     pub(crate) transactions: u64,
+    pub(crate) conflicts: u64,
     pub(crate) key_counts: KeyCounts,
 }
 
 /// Why a request was sent to a shard, which determines how its response is handled.
 pub(super) enum Purpose {
-    /// Holds the slots to lock. `None` means all slots of the shard.
+    /// Holds the slots to lock entirely. `None` means the whole shard.
     LockSlots(BatchId, Option<Vec<u16>>),
     /// Prepare or Release.
     Vote(BatchId),
     Commit(BatchId),
-    /// Checks whether an unresponsive shard is back.
-    Probe(ShardId),
+    /// A coordinator checks whether an unresponsive shard, the second one, is back.
+    Probe(ShardId, ShardId),
     /// The response is ignored.
     Notice,
+}
+
+impl Purpose {
+    pub(super) fn batch(&self) -> Option<BatchId> {
+        match self {
+            Self::LockSlots(batch, _) | Self::Vote(batch) | Self::Commit(batch) => Some(*batch),
+            Self::Probe(..) | Self::Notice => None,
+        }
+    }
+
+    /// The shard of the coordinator that waits for the response.
+    pub(super) fn coordinator(&self) -> Option<ShardId> {
+        match self {
+            Self::Probe(coordinator, _) => Some(*coordinator),
+            _ => self.batch().map(|batch| batch.coordinator),
+        }
+    }
 }
 
 #[derive(Default)]
@@ -71,6 +101,8 @@ pub(super) struct Outbox {
     /// The requests in flight, each with the slot by which it was routed.
     pub(super) asked: BTreeMap<RequestId, (u16, Purpose)>,
     sent: u64,
+    /// The number of the last batch. It does not begin again with a coordinator's state, which may within a term.
+    pub(super) batches: u64,
 }
 
 impl Outbox {

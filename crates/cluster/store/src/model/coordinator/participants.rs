@@ -53,6 +53,11 @@ impl Participants {
         self.awaited.is_empty()
     }
 
+    /// The routing slots of the requests that have not succeeded yet.
+    pub(super) fn awaited(&self) -> impl Iterator<Item = u16> {
+        self.awaited.iter().copied()
+    }
+
     pub(super) fn of(&self, slot: u16) -> Option<&(Range<u16>, LockToken)> {
         let (_, participant) = self.held.range(..=slot).next_back()?;
         participant.0.contains(&slot).then_some(participant)
@@ -78,6 +83,10 @@ impl Participants {
             });
             if *bytes < LOCK_REQUEST_BYTES_MAX {
                 *bytes += need.add_to(lock);
+                // Before cluster version 16 shards lock whole slots.
+                if self.batch.lane == 0 && !matches!(need, Need::Shards(_)) {
+                    lock.slots.push(slot);
+                }
             }
         }
         let tidy = |((shard, _), (mut lock, _)): ((ShardId, bool), (LockSlots, usize))| {

@@ -1,6 +1,6 @@
 //! Prefetching: what earlier batches tell about the reads of the next one, so that its first round trip fetches them.
 //!
-//! - When a slot is locked, the element ranges that the last batch read there are fetched too. That serves repeated pops
+//! - When a key is locked, the element ranges that the last batch read in its slot are fetched too. That serves repeated pops
 //!   from the ends of a queue.
 //! - A script that read more than its declared keys when it last ran gets a reconnaissance pass on [`RecentKeys`].
 
@@ -8,10 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_model_redis::cross_shard::participant::slot_of_row;
 use quorate_model_redis::cross_shard::{BatchExecutor, RecentKeys};
 use quorate_proto::{LockSlots, RowRange};
 
-use super::queue::Member;
+use super::member::Member;
 
 const SLOTS_MAX: usize = 1024;
 const RANGES_PER_SLOT_MAX: usize = 8;
@@ -97,11 +98,9 @@ impl ReadAhead {
 
     /// Adds the remembered ranges to a request and forgets them. `learn` adds them again if they are still read.
     pub(super) fn add_to(&mut self, lock: &mut LockSlots) {
-        lock.ranges.extend(
-            lock.slots
-                .iter()
-                .filter_map(|slot| self.ranges.remove(slot))
-                .flatten(),
-        );
+        let slots = lock.rows.iter().filter_map(|row| slot_of_row(row));
+        let slots = slots.chain(lock.slots.iter().copied());
+        lock.ranges
+            .extend(slots.filter_map(|slot| self.ranges.remove(&slot)).flatten());
     }
 }

@@ -74,12 +74,12 @@ impl Redis {
                     self.sequencer.optimistic_reads.validate(shard, request),
                 ));
             }
-            Query::Run(ref run)
-                if self.sequencer.locks.is_ahead_of(&read.query, shard.applied.index)
-                    && kv::has_several_slots(run) =>
-            {
-                // C15: it would combine locked slots from before their batch with later writes to its other slots.
-                return Ok(Served::AfterQueue(None));
+            _ if self.sequencer.would_tear(read, shard.applied.index) => {
+                return Ok(match &read.query {
+                    Query::Run(run) if kv::has_several_slots(run) => Served::AfterQueue(None),
+                    // Later reads of its slot must not overtake it, so its node has to send them all again.
+                    _ => Served::ELSEWHERE,
+                });
             }
             Query::Run(_) | Query::RunIn(_) => {
                 if let Some(commands) = kv::scripts::scripted_read(&read.query) {
@@ -110,9 +110,7 @@ impl Redis {
                     let answer = self.sequencer.mark_watched(shard, times, &read.query, answer);
                     context.services.answer_within(answer, counts, read.bytes_max)
                 }
-                Read::ExpiredByWall { database, key } => {
-                    self.remove_expired(shard, &read.query, (database, key))
-                }
+                Read::ExpiredByWall { database, key } => self.remove_expired(shard, (database, key)),
             },
         )
     }
@@ -168,7 +166,7 @@ impl Redis {
         let (shard, now_us) = (&context.shard, context.times.mono_us);
         let step = match found {
             Found::Step(step) => step,
-            Found::Expired(database, key) => return self.remove_expired(shard, &read.query, (database, key)),
+            Found::Expired(database, key) => return self.remove_expired(shard, (database, key)),
             Found::Answer(..) | Found::ForLeader => unreachable!("the store needs no model for these"),
         };
         Served::answer(match (step, &read.query, watches::asked(&read.query)) {
@@ -234,7 +232,7 @@ impl Redis {
         request: &OptimisticRead,
     ) -> Served {
         let shard = &context.shard;
-        // A single-slot read that came before the lock may return the state before the batch. An optimistic read must
+        // A read of one key that came before the lock may return the state before the batch. An optimistic read must
         // not, since it could combine that state with later writes to other slots.
         if self.sequencer.locks.is_ahead_of(&read.query, shard.applied.index) {
             return Served::AfterQueue(None);
@@ -252,13 +250,13 @@ impl Redis {
     pub(in crate::model) fn remove_expired(
         &mut self,
         shard: &ShardState<'_>,
-        query: &Query,
         expired: (u8, Bytes),
     ) -> Served {
         let applied = shard.applied.index;
         // X2, C1: a script or a batch may have found the key alive.
-        if self.sequencer.queue.running.is_some() || self.sequencer.locks.is_ahead_of(query, applied) {
-            return Served::AfterQueue(Some(Box::new(kv::removal_of(expired.0, expired.1))));
+        let removal = kv::removal_of(expired.0, expired.1.clone());
+        if self.sequencer.queue.running.is_some() || self.sequencer.locks.forbids(&removal, None) {
+            return Served::AfterQueue(Some(Box::new(removal)));
         }
         if !shard.serves() {
             return Served::ELSEWHERE;
@@ -269,7 +267,6 @@ impl Redis {
         if let Some(index) = self.removals.keys.get(&expired).filter(|index| **index > applied) {
             return Served::After(*index, None);
         }
-        let removal = kv::removal_of(expired.0, expired.1.clone());
         let index = shard.last_taken().next();
         self.removals.keys.insert(expired, index);
         self.removals.until = index;

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! push --> lock queue ----------> reservations -----------> main queue --------------> release
-//!          its slot is locked by  a woken client's pop      behind a running script,
+//!          its key is locked by   a woken client's pop      behind a running script,
 //!          a cross-shard batch    follows earlier pops      or until a WATCH is decided
 //!          (rules C)              (rules W)                 (rules X, V)
 //! ```
@@ -21,6 +21,7 @@
 
 use quorate_model_redis::scripts::scripted;
 use quorate_model_redis::watches::Watches;
+use quorate_model_redis::{key_of_query, slots_of_query};
 use quorate_proto::{Answer, LockSlots, Op, Outcome, Query};
 use quorate_raft::{Index, Term};
 use quorate_storage::engine::EngineError;
@@ -98,7 +99,7 @@ impl Sequencer {
     pub(crate) fn may_intercept_read(&self, term: Term, query: &Query, in_order: bool) -> bool {
         in_order && !self.queue.is_empty()
             || !self.locks.is_open(term)
-            || matches!(query, Query::LockSlots(_))
+            || matches!(query, Query::LockSlots(_) | Query::ReadIndex)
     }
 
     /// Whether a read must go to [`Sequencer::push`]. `in_order` says that it must not overtake earlier requests.
@@ -107,7 +108,7 @@ impl Sequencer {
         if matches!(query, Query::LockSlots(_)) {
             self.logged_slots.begin(shard.last_taken());
         }
-        in_order && !self.queue.is_empty() || self.locks_intercept_read(shard, query)
+        self.locks_intercept_read(shard, query, in_order) || in_order && !self.queue.is_empty()
     }
 
     /// A write goes into the log at the next index. Until it is applied, reads of its keys wait for it (R8), and their
@@ -147,6 +148,22 @@ impl Sequencer {
         self.logged_slots.last_write(lock, descriptor)
     }
 
+    /// C15: whether a read would combine a key from before a batch that has locked it with a later write to another one:
+    /// in its own answer, or with that of the read before it.
+    #[inline]
+    pub(super) fn would_tear(&self, read: &PendingRead, applied: Index) -> bool {
+        let has_several_keys =
+            matches!(&read.query, Query::Run(run) if run.keys.len() + run.watched.len() > 1);
+        (has_several_keys || read.in_order && key_of_query(&read.query).is_some())
+            && self
+                .locks
+                .ahead_of(&read.query, applied)
+                .is_some_and(|granted_at| {
+                    let written = self.logged_slots.last_write_of(slots_of_query(&read.query));
+                    written.is_none_or(|written| written > granted_at)
+                })
+    }
+
     /// R8: whether a write to a key of this read waits in the main queue.
     #[inline]
     pub(crate) fn has_queued_write(&self, query: &Query) -> bool {
@@ -176,8 +193,7 @@ impl Sequencer {
         self.drop_applied_overlay(shard.applied.index);
         self.script_reads.forget_ended();
         self.function_leases.follow_term(shard, times.mono_us);
-        let mut expired = self.locks.queue.take(|request| request.has_expired(timeouts));
-        expired.extend(self.waits.reservations.take_expired(timeouts).map(Waiting::Write));
+        let mut expired = Vec::from_iter(self.waits.reservations.take_expired(timeouts).map(Waiting::Write));
         expired.extend(self.queue.take_expired(timeouts));
         for waiter in self.waits.tick(times) {
             self.output.answer(waiter, Answer::Nil);

@@ -28,9 +28,12 @@ impl OrderingQueues {
     #[inline]
     pub(crate) fn choose_route(&mut self, host: &mut Host, shards: &Shards, routed: &mut Routed) {
         if routed.request.target == COORDINATOR {
-            let queue = self.get_or_create(routed.ticket().ordering_queue);
+            self.coordinators.note_transaction();
+            let queue =
+                (self.queues.entry(routed.ticket().ordering_queue)).or_insert_with(OrderingQueue::new);
             if queue.waiting.is_empty() {
                 queue.choose_route(host, shards, routed);
+                queue.choose_coordinator(host, shards, &mut self.coordinators, routed);
             }
         }
     }
@@ -43,6 +46,7 @@ impl OrderingQueues {
             && let Some(mut first) = queue.waiting.pop_front()
         {
             queue.choose_route(host, shards, &mut first);
+            queue.choose_coordinator(host, shards, &mut self.coordinators, &mut first);
             queue.waiting.push_front(first);
         }
     }

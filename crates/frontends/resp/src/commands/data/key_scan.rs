@@ -205,11 +205,7 @@ impl KeyScan {
                 databases: Vec::new(),
             };
             // The command runs alone on its connection, so it needs no ordering and any stream will do.
-            let body = CrossShard {
-                stream: numbers.start,
-                work,
-            }
-            .into_body(false);
+            let body = CrossShard::new(numbers.start, work).into_body(false);
             self.pages = vec![Page {
                 from: self.from,
                 end_slot: self.from.slot,

@@ -1,15 +1,15 @@
-//! Grants a `LockSlots` and reads the rows that it asks for, once all earlier requests for those slots have completed.
+//! Grants a `LockSlots` and reads the rows that it asks for, once all earlier requests for those keys have completed.
 
 use quorate_model_common::Txn;
 use quorate_model_common::sessions::Standing;
 use quorate_model_redis::backup::Cursor;
 use quorate_model_redis::cross_shard::participant::Fetcher;
 use quorate_model_redis::{Generations, ReadTime};
-use quorate_proto::{Answer, Feature, LockSlots, LockedSlots, Outcome, TimedLockedSlots};
+use quorate_proto::{Answer, Feature, Lock, LockSlots, LockedSlots, Outcome, TimedLockedSlots};
 
+use super::footprint::{self, slot_of_watch};
 use super::locks::{Phase, lock_token_of};
 use super::prepared::standing;
-use super::slots::{Slots, slot_of_watch};
 use crate::model::backup_views::{Opener, Place};
 use crate::model::context::Context;
 use crate::model::reading::{Found, Reading, Step};
@@ -30,15 +30,24 @@ impl Sequencer {
         generations: &Generations,
     ) -> Served {
         let shard = &context.shard;
-        let asked = Slots::asked_by(lock, shard.descriptor);
-        let batch = self.locks.unbroken(shard, lock.batch, lock_token_of(shard));
-        let Some(batch) = batch.filter(|batch| batch.marked.covers(&asked)) else {
+        let Some(batch) = self.locks.unbroken(shard, lock.batch, lock_token_of(shard)) else {
             return Served::answer(Answer::Nil);
         };
+        let asked = footprint::asked_by(lock, shard.descriptor).into_iter();
+        let (refused, asked): (Vec<_>, Vec<_>) =
+            (asked.map(|(_, lock)| lock)).partition(|lock| batch.refused.contains(*lock));
+        if !asked.iter().all(|lock| batch.marked.covers(*lock)) {
+            return Served::answer(Answer::Nil);
+        }
+        if asked.is_empty() && !refused.is_empty() {
+            return Served::answer(LockSlots::BUSY);
+        }
         if batch.removals_until > shard.applied.index {
             return Served::After(batch.removals_until, None);
         }
-        batch.granted.get_or_insert_default().add(asked);
+        batch.granted.extend(asked);
+        batch.granted_at.get_or_insert(shard.last_taken());
+        let lock = footprint::without(&refused.iter().copied().collect(), lock);
         // The lock must not time out while the coordinator waits for the rows.
         batch.phase = Phase::Locked {
             until_us: deadline_us,
@@ -49,7 +58,7 @@ impl Sequencer {
             let (state, slots) = ((descriptor.spaces(), time), descriptor.span.slots());
             listings.open(context.engine, part, state, slots, context.times.mono_us);
         }
-        Served::Reading(self.fetch(context, time, lock, generations))
+        Served::Reading(self.fetch(context, time, (lock, refused), generations))
     }
 
     /// Called when the rows for a `LockSlots` have been read. Returns them, or nil if the lock was lost meanwhile.
@@ -68,13 +77,14 @@ impl Sequencer {
         &mut self,
         context: &Context<'_>,
         time: ReadTime,
-        lock: &LockSlots,
+        (lock, refused): (LockSlots, Vec<Lock>),
         generations: &Generations,
     ) -> Box<Reading> {
-        let (shard, without_rows) = (&context.shard, self.answer_without_rows(context, time, lock));
-        let (descriptor, lock, generations) = (shard.descriptor.clone(), lock.clone(), generations.clone());
+        let (shard, without_rows) = (&context.shard, self.answer_without_rows(context, time, &lock));
+        let (descriptor, generations) = (shard.descriptor.clone(), generations.clone());
         let (totals, stamp_ms) = (*shard.sessions, shard.next_time(context.times).shard_ms);
-        let knows_clocks = context.cluster_version >= Feature::ShardClocks.since();
+        // The coordinator may have learned of a new cluster version before this store.
+        let knows_clocks = context.cluster_version >= Feature::ShardClocks.since() || lock.batch.lane > 0;
         let wall_ms = knows_clocks.then_some(context.times.wall_ms);
         Reading::now(context.engine, move |view| {
             let mut held = without_rows.clone();
@@ -99,7 +109,12 @@ impl Sequencer {
             }
             held.generation = generations.clone().last(&Txn::new(view))?;
             Ok(Found::Step(Step::Next(match wall_ms {
-                Some(wall_ms) => TimedLockedSlots { held, wall_ms }.to_answer(),
+                Some(wall_ms) => TimedLockedSlots {
+                    held,
+                    wall_ms,
+                    refused: refused.clone(),
+                }
+                .to_answer(),
                 None => held.to_answer(),
             })))
         })

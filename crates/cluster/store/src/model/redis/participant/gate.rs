@@ -1,19 +1,18 @@
-//! Enforces slot locks at the leader: decides which requests pass while a cross-shard batch has locked slots, and moves
-//! the batch from locked to prepared to finished.
+//! Enforces locks at the leader: decides which requests pass while cross-shard batches have locks, and moves each batch
+//! from locked to prepared to finished.
 //!
-//! Locking takes two steps. A `LockSlots` first *marks* its slots, so that later requests for them wait. It then queues
-//! behind the earlier requests, and is *granted* (in `fetch`) when those have completed.
+//! Locking takes two steps. A `LockSlots` first *marks* its locks (in `marking`), so that later requests for them wait.
+//! It then queues behind the earlier requests, and is *granted* (in `fetch`) when those have completed.
 //!
 //! Codes such as C2 name rules in `docs/internals/rules.md`.
 
-use quorate_model_redis::cross_shard::participant::slot_of_row;
-use quorate_proto::{Answer, Feature, Finish, LockSlots, Op, Prepare, Query, Release};
-use quorate_raft::{Entry, Payload, Term};
+use quorate_proto::{Answer, Feature, Finish, Lock, LockSlots, Op, Prepare, Query, Release};
+use quorate_raft::{Entry, Payload};
 use quorate_storage::engine::EngineError;
 
-use super::locks::{Batch, Phase, SLOW_TICKS, lock_token_of};
-use super::prepared;
-use super::slots::Slots;
+use super::lock_queue::Parked;
+use super::locks::{Batch, Phase, SLOW_TICKS};
+use super::{footprint, prepared};
 use crate::model::context::ShardState;
 use crate::model::redis::sequencer::Sequencer;
 use crate::model::verdicts::Released;
@@ -23,58 +22,87 @@ use crate::pending::waiters::QueuedWrite;
 use crate::pending::waiting::{Interruption, Timeouts, Waiting};
 
 /// What happens to an intercepted request.
-enum Verdict {
+pub(super) enum Verdict {
     /// The request joins the main queue, after all that passed before it.
     Pass,
-    /// The request waits in the lock queue.
-    Wait,
+    /// The request waits in the lock queue, until it can use what these locks protect.
+    Wait(Vec<Lock>),
     Answer(Answer),
 }
 
-const BROKEN: Verdict = Verdict::Answer(Answer::Nil);
+impl Verdict {
+    pub(super) const BROKEN: Self = Self::Answer(Answer::Nil);
+}
 
 /// Whether an entry may be a Prepare or a Finish.
 fn may_be_of_batch(entry: &Entry) -> bool {
     matches!(&entry.payload, Payload::Normal(data) if quorate_proto::feature_of(data) == Some(Feature::CrossShard))
 }
 
+fn lock_request(request: &Waiting) -> Option<&LockSlots> {
+    match request {
+        Waiting::Read(read) => match &read.query {
+            Query::LockSlots(lock) => Some(lock),
+            _ => None,
+        },
+        Waiting::Write(_) => None,
+    }
+}
+
+fn is_background(request: &Waiting) -> bool {
+    matches!(request, Waiting::Write(queued) if matches!(
+        queued.op,
+        Op::Sweep { .. } | Op::SweepElements { .. } | Op::SweepDatabases { .. } | Op::Convert { .. }
+    ))
+}
+
 /// Incoming requests.
 impl Sequencer {
-    /// Whether locks make a read wait, even if it may overtake other requests.
+    /// Whether locks make a read wait. `in_order` says that it must not overtake earlier requests.
     pub(in crate::model::redis) fn locks_intercept_read(
         &mut self,
         shard: &ShardState<'_>,
         query: &Query,
+        in_order: bool,
     ) -> bool {
         if let Query::LockSlots(lock) = query {
-            // C2: only a request for additional slots must wait for earlier writes.
+            // C2: only a request for additional locks must wait for earlier writes.
             let batch = lock
                 .lock_token
                 .and_then(|lock_token| self.locks.unbroken(shard, lock.batch, lock_token));
-            return !batch.is_some_and(|batch| batch.was_granted(&Slots::asked_by(lock, shard.descriptor)));
+            let asked = || footprint::asked_by(lock, shard.descriptor).into_iter();
+            return !batch.is_some_and(|batch| batch.was_granted(asked().map(|(_, lock)| lock)));
+        }
+        if matches!(query, Query::ReadIndex) {
+            self.locks.serves_followers_in = shard.raft.term();
         }
         self.locks.known_in != shard.raft.term()
-            || self.locks.blocks_read(query)
+            || self.locks.blocks_read(query, in_order, u64::MAX).is_some()
             || self.locks.awaits_finish(query, shard.applied.index)
     }
 
     /// Takes a request that was intercepted. It waits in the first stage that concerns it, unless it is a step of a
     /// cross-shard batch that can be answered at once.
     pub(crate) fn push(&mut self, shard: &ShardState<'_>, request: Waiting) {
+        let is_parked = self.admit(shard, (request, self.locks.begun));
+        self.locks.counts.waited += u64::from(is_parked);
+    }
+
+    /// Returns whether the request has to wait for locks.
+    fn admit(&mut self, shard: &ShardState<'_>, (request, begun): Parked) -> bool {
+        let unless = |footprint: Option<Vec<Lock>>| footprint.map_or(Verdict::Pass, Verdict::Wait);
         let verdict = match &request {
-            _ if self.locks.known_in != shard.raft.term() => Verdict::Wait,
+            _ if self.locks.known_in != shard.raft.term() => Verdict::Wait(Vec::new()),
             Waiting::Read(read) => match &read.query {
                 Query::LockSlots(lock) => self.mark(shard, lock, read.deadline_us),
-                // The follower then forwards its reads to this leader, where those of unlocked slots can proceed.
-                Query::ReadIndex if self.locks.slow_batch().is_some() => Verdict::Answer(Answer::Nil),
-                query if self.locks.blocks_read(query) => Verdict::Wait,
-                _ => Verdict::Pass,
+                // The follower then forwards its reads to this leader, where those of unlocked keys can proceed.
+                Query::ReadIndex if self.locks.has_slow_batch() => Verdict::Answer(Answer::Nil),
+                query => unless(self.locks.blocks_read(query, read.in_order, begun)),
             },
             Waiting::Write(queued) => match &queued.op {
                 Op::Prepare(prepare) => self.take_prepare(shard, prepare),
                 Op::Finish(finish) => self.take_finish(shard, finish),
-                op if self.locks.blocks_write(op) => Verdict::Wait,
-                _ => Verdict::Pass,
+                op => unless(self.locks.blocks_write(op, queued.session.as_ref())),
             },
         };
         match (verdict, request) {
@@ -84,94 +112,69 @@ impl Sequencer {
                 }
             }
             (Verdict::Pass, read) => self.queue.push(read),
-            (Verdict::Wait, request) => self.wait_for_lock(request),
+            (Verdict::Wait(footprint), request) => {
+                self.park((request, begun), footprint);
+                return true;
+            }
             (Verdict::Answer(answer), Waiting::Read(read)) => self.output.answer(read.waiter, answer),
             (Verdict::Answer(answer), Waiting::Write(queued)) => {
                 self.output.answer(queued.write.waiter, answer)
             }
         }
+        false
     }
 
-    fn wait_for_lock(&mut self, request: Waiting) {
-        self.locks.counts.waited += 1;
-        self.output
-            .interrupt(self.locks.queue.push(request), Interruption::Busy);
+    fn park(&mut self, parked: Parked, footprint: Vec<Lock>) {
+        let turned_away = self.locks.queue.push(parked, footprint);
+        self.output.interrupt(turned_away, Interruption::Busy);
     }
 
-    /// Moves on the pops that have waited for earlier ones. Their slots may have been locked meanwhile.
+    /// Moves on the pops that have waited for earlier ones. Their keys may have been locked meanwhile.
     pub(in crate::model::redis) fn queue_due_pops(&mut self) {
         for pop in self.waits.reservations.take_due() {
-            if self.locks.blocks_write(&pop.op) {
-                self.wait_for_lock(Waiting::Write(pop));
+            if let Some(footprint) = self.locks.blocks_write(&pop.op, pop.session.as_ref()) {
+                self.locks.counts.waited += 1;
+                self.park((Waiting::Write(pop), self.locks.begun), footprint);
             } else {
                 self.queue.push(Waiting::Write(pop));
             }
         }
     }
 
-    /// Marks the slots of a `LockSlots`, unless an earlier batch must finish first or the lock is lost.
-    fn mark(&mut self, shard: &ShardState<'_>, lock: &LockSlots, deadline_us: u64) -> Verdict {
-        let is_new = lock.lock_token.is_none() && Some(lock.batch) > self.locks.ended;
-        // A newer batch shows that the coordinator has abandoned the unprepared one.
-        if is_new
-            && self
-                .locks
-                .batch
-                .as_ref()
-                .is_some_and(|batch| batch.id < lock.batch && batch.is_unprepared())
-        {
-            self.end_batch(shard);
-        }
-        let phase = Phase::Locked {
-            until_us: deadline_us,
-        };
-        match &self.locks.batch {
-            Some(batch) if is_new && batch.id < lock.batch => return Verdict::Wait,
-            None if is_new => {
-                self.locks.batch = Some(Batch::new(lock.batch, phase));
-                self.locks.open_in = Term(0);
-                self.locks.counts.begun += 1;
-            }
-            _ => {}
-        }
-        let Some(batch) =
-            self.locks
-                .unbroken(shard, lock.batch, lock.lock_token.unwrap_or(lock_token_of(shard)))
-        else {
-            return BROKEN;
-        };
-        // The lock must not time out while the coordinator waits for this answer.
-        batch.phase = phase;
-        batch.marked.add(Slots::asked_by(lock, shard.descriptor));
-        Verdict::Pass
-    }
-
     fn take_prepare(&mut self, shard: &ShardState<'_>, prepare: &Prepare) -> Verdict {
         let Some(batch) = self.locks.unbroken(shard, prepare.batch, prepare.lock_token) else {
-            return BROKEN;
+            return Verdict::BROKEN;
         };
-        let written = Slots::written_by(prepare);
-        // Session rows and the generation counter (which numbers large collections) are not covered by slot locks, so a
+        // Session rows and the generation counter (which numbers large collections) have no slot and no lock, so a
         // Prepare must not write them.
-        let has_slots = prepare.changes.iter().all(|(row, _)| slot_of_row(row).is_some());
-        if !(has_slots && written.are_in(shard.descriptor) && batch.was_granted(&written)) {
-            return BROKEN;
+        let is_here = |slot: Option<u16>| slot.is_some_and(|slot| shard.descriptor.has_slot(slot));
+        if !(footprint::slots_written_by(prepare).all(is_here)
+            && batch.was_granted(footprint::written_by(prepare)))
+        {
+            return Verdict::BROKEN;
         }
-        batch.phase = Phase::Prepared;
+        batch.note_prepare(prepare);
         Verdict::Pass
     }
 
     fn take_finish(&mut self, shard: &ShardState<'_>, finish: &Finish) -> Verdict {
-        let batch = self.locks.batch.as_ref().filter(|batch| batch.id == finish.batch);
-        // C9: only an applied Finish proves that no other leader has the prepared row.
-        if finish.commits || batch.is_some_and(|batch| !batch.is_unprepared()) {
+        let at = self.locks.position(finish.batch);
+        if let Some(batch) = at
+            .map(|at| &mut self.locks.batches[at])
+            .filter(|batch| !batch.is_unprepared())
+        {
+            batch.is_decided = true;
             return Verdict::Pass;
         }
-        if batch.is_some() {
-            self.end_batch(shard);
+        // C9: only an applied Finish proves that no other leader has the prepared row.
+        if finish.commits {
+            return Verdict::Pass;
         }
         // The batch's LockSlots may still be in flight, and must then be refused.
-        self.locks.ended = self.locks.ended.max(Some(finish.batch));
+        self.locks.note_ended(finish.batch);
+        if let Some(at) = at {
+            self.end_batch(shard, at);
+        }
         Verdict::Answer(Answer::Ok)
     }
 
@@ -181,22 +184,19 @@ impl Sequencer {
         shard: &ShardState<'_>,
         release: &Release,
     ) -> Answer {
-        if self
-            .locks
-            .unbroken(shard, release.batch, release.lock_token)
-            .is_none()
-        {
+        let is_unbroken = (self.locks.unbroken(shard, release.batch, release.lock_token)).is_some();
+        let Some(at) = self.locks.position(release.batch).filter(|_| is_unbroken) else {
             return Answer::Nil;
-        }
-        self.end_batch(shard);
+        };
+        self.end_batch(shard, at);
         Answer::Ok
     }
 }
 
 /// Outgoing requests, and the end of a batch.
 impl Sequencer {
-    /// C5: a new leader restores the locks of a prepared batch, once no unapplied entry of an earlier term can change
-    /// it.
+    /// C5: a new leader restores the locks of the prepared batches, once no unapplied entry of an earlier term can
+    /// change them.
     pub(in crate::model::redis) fn inherit_locks(
         &mut self,
         searcher: &mut impl Searcher,
@@ -215,18 +215,14 @@ impl Sequencer {
         }
         let descriptor = shard.descriptor.clone();
         let load = move |rows: &Rows<'_>| {
-            Ok(prepared::load(rows, &descriptor)?.map(|prepare| {
-                let marked = Slots::written_by(&prepare);
-                Batch {
-                    granted: Some(marked.clone()),
-                    marked,
-                    ..Batch::new(prepare.batch, Phase::Prepared)
-                }
-            }))
+            let all = prepared::load(rows, &descriptor)?;
+            Ok(Vec::from_iter(
+                all.iter().map(|prepare| Batch::inherited(prepare, &descriptor)),
+            ))
         };
         let found = match &mut self.locks.inheriting {
-            _ if shard.descriptor.span.is_empty() => Some(None),
-            // All requests wait during the search, so the prepared row cannot change.
+            _ if shard.descriptor.span.is_empty() => Some(Vec::new()),
+            // All requests wait during the search, so the prepared rows cannot change.
             (term, search) if *term == shard.raft.term() => search.take()?,
             inheriting => searcher.try_here(&load)?.or_else(|| {
                 let wake = Wake::Replica(shard.descriptor.shard);
@@ -239,7 +235,7 @@ impl Sequencer {
         };
         let Some(inherited) = found else { return Ok(()) };
         self.locks.known_in = shard.raft.term();
-        self.locks.batch = inherited;
+        self.locks.batches = inherited;
         self.unlock(shard);
         Ok(())
     }
@@ -251,41 +247,41 @@ impl Sequencer {
         queued: QueuedWrite,
     ) -> Released {
         assert!(
-            !self
-                .locks
-                .granted()
-                .is_some_and(|slots| slots.stop_write(&queued.op)),
+            !self.locks.forbids(&queued.op, queued.session.as_ref()),
             "a held slot takes no other write (C1): shard {}",
             shard.descriptor.shard
         );
-        match (&queued.op, &mut self.locks.batch) {
-            (Op::Finish(finish), Some(batch))
-                if batch.id == finish.batch && batch.phase == Phase::Prepared =>
-            {
-                batch.phase = Phase::Finishing(shard.last_taken().next());
-                Released::Urgent(queued)
-            }
-            _ => Released::Write(queued),
+        if let Op::Finish(finish) = &queued.op
+            && let Some(at) = self.locks.position(finish.batch)
+            && self.locks.batches[at].phase == Phase::Prepared
+        {
+            self.locks.batches[at].phase = Phase::Finishing(shard.last_taken().next());
+            return Released::Urgent(queued);
         }
+        Released::Write(queued)
     }
 
-    /// Unlocks the slots as soon as their Finish is in the log, so that the waiting writes share its fsync.
+    /// Unlocks the keys as soon as their Finish is in the log, so that the waiting writes share its fsync.
     pub(in crate::model::redis) fn follow_finish(&mut self, shard: &ShardState<'_>) {
-        if let Some(batch) = &mut self.locks.batch
-            && let Phase::Finishing(index) = batch.phase
-        {
+        let finishing = |(at, batch): (usize, &Batch)| match batch.phase {
+            Phase::Finishing(index) => Some((at, index)),
+            Phase::Locked { .. } | Phase::Prepared => None,
+        };
+        while let Some((at, index)) = self.locks.batches.iter().enumerate().find_map(finishing) {
+            let batch = &mut self.locks.batches[at];
             if shard.raft.last_index() >= index {
-                self.locks.finishing = Some((std::mem::take(&mut batch.marked), index));
-                self.end_batch(shard);
+                self.logged_slots.add_finish(batch.written_slots.as_ref(), index);
+                self.locks
+                    .finishing
+                    .push((std::mem::take(&mut batch.marked), index));
+                self.end_batch(shard, at);
             } else {
                 batch.phase = Phase::Prepared;
             }
         }
         let locks = &mut self.locks;
-        locks
-            .finishing
-            .take_if(|(_, index)| *index <= shard.applied.index);
-        if locks.batch.is_none() && locks.finishing.is_none() && locks.known_in == shard.raft.term() {
+        locks.finishing.retain(|(_, index)| *index > shard.applied.index);
+        if locks.batches.is_empty() && locks.finishing.is_empty() && locks.known_in == shard.raft.term() {
             assert!(
                 locks.queue.is_empty(),
                 "requests wait for locks only while a batch has them"
@@ -294,66 +290,70 @@ impl Sequencer {
         }
     }
 
-    fn end_batch(&mut self, shard: &ShardState<'_>) {
-        if let Some(batch) = self.locks.batch.take() {
-            assert!(
-                batch.phase != Phase::Prepared,
-                "only Finish ends a prepared batch (C6): {}",
-                batch.id
-            );
-            self.locks.ended = self.locks.ended.max(Some(batch.id));
+    pub(super) fn end_batch(&mut self, shard: &ShardState<'_>, at: usize) {
+        let batch = self.locks.batches.remove(at);
+        assert!(
+            batch.phase != Phase::Prepared,
+            "only Finish ends a prepared batch (C6): {}",
+            batch.id
+        );
+        self.locks.note_ended(batch.id);
+        if batch.is_awaited {
             self.unlock(shard);
         }
     }
 
-    /// Resubmits the requests of the lock queue. The next batch goes last, so that no request waits for two batches.
     fn unlock(&mut self, shard: &ShardState<'_>) {
-        let locks_slots = |request: &Waiting| matches!(request, Waiting::Read(read) if matches!(read.query, Query::LockSlots(_)));
-        let next_batch = self.locks.queue.take(locks_slots);
-        for requests in [self.locks.queue.take_all(), next_batch] {
-            requests.into_iter().for_each(|request| self.push(shard, request));
+        let parked = self.locks.queue.take_all();
+        self.resubmit(shard, parked);
+    }
+
+    /// Resubmits the requests of the lock queue. Those of batches go last, so that a request for one key never waits for
+    /// two batches.
+    fn resubmit(&mut self, shard: &ShardState<'_>, parked: Vec<Parked>) {
+        let (of_batches, others): (Vec<_>, _) =
+            (parked.into_iter()).partition(|(request, _)| lock_request(request).is_some());
+        for requests in [others, of_batches] {
+            requests
+                .into_iter()
+                .for_each(|parked| _ = self.admit(shard, parked));
             self.queue_due_pops();
         }
     }
 
-    /// Ends a lock that the coordinator has not renewed in time. While a batch is slow, also drops the background work
-    /// that waits for it, so that such work continues in other slots.
+    /// Ends the locks that their coordinators have not renewed in time, and the parked requests whose time is over. While
+    /// a batch is slow, also drops the background work that waits, so that such work continues on other keys.
     pub(in crate::model::redis) fn tick_locks(&mut self, shard: &ShardState<'_>, timeouts: Timeouts) {
-        if let Some(batch) = &mut self.locks.batch {
-            batch.ticks += 1;
-            if matches!(batch.phase, Phase::Locked { until_us } if timeouts.has_passed(until_us)) {
-                self.locks.counts.timed_out += 1;
-                self.end_batch(shard);
+        self.locks.batches.iter_mut().for_each(|batch| batch.ticks += 1);
+        let is_silent = |batch: &Batch| matches!(batch.phase, Phase::Locked { until_us } if timeouts.has_passed(until_us));
+        while let Some(at) = self.locks.batches.iter().position(is_silent) {
+            self.locks.counts.timed_out += 1;
+            self.end_batch(shard, at);
+        }
+        let locks = &mut self.locks;
+        let has_slow_batch = locks.has_slow_batch();
+        let must_leave =
+            |request: &Waiting| request.has_expired(timeouts) || has_slow_batch && is_background(request);
+        // R8: reads of unlocked keys stop waiting for the writes that came before them.
+        let has_turned_slow =
+            (locks.batches.iter()).any(|batch| batch.is_awaited && batch.ticks == SLOW_TICKS);
+        if !has_turned_slow && !locks.queue.iter().any(must_leave) {
+            return;
+        }
+        let (left, parked): (Vec<_>, _) =
+            (locks.queue.take_all().into_iter()).partition(|(request, _)| must_leave(request));
+        for (request, _) in left {
+            // The shard does answer, and a timeout would make the coordinator avoid it.
+            let is_busy =
+                !locks.batches.is_empty() && lock_request(&request).is_some_and(|lock| lock.batch.lane > 0);
+            match request {
+                Waiting::Read(read) if is_busy => self.output.answer(read.waiter, LockSlots::BUSY),
+                request if request.has_expired(timeouts) => {
+                    self.output.interrupt([request], Interruption::Timeout(None))
+                }
+                request => self.output.interrupt([request], Interruption::Busy),
             }
         }
-        let just_slow = self
-            .locks
-            .batch
-            .as_ref()
-            .filter(|batch| batch.ticks == SLOW_TICKS);
-        if let Some(batch) = just_slow {
-            // R8: reads of unlocked slots stop waiting for the writes that came before them.
-            let is_free = |request: &Waiting| {
-                matches!(request, Waiting::Read(read)
-                    if !matches!(read.query, Query::LockSlots(_)) && !batch.marked.stop_read(&read.query))
-            };
-            for read in self.locks.queue.take(is_free) {
-                self.queue.push(read);
-            }
-        }
-        if self.locks.slow_batch().is_some() {
-            let is_background = |op: &Op| {
-                matches!(
-                    op,
-                    Op::Sweep { .. }
-                        | Op::SweepElements { .. }
-                        | Op::SweepDatabases { .. }
-                        | Op::Convert { .. }
-                )
-            };
-            let dropped = (self.locks.queue)
-                .take(|request| matches!(request, Waiting::Write(queued) if is_background(&queued.op)));
-            self.output.interrupt(dropped, Interruption::Busy);
-        }
+        self.resubmit(shard, parked);
     }
 }

@@ -1,8 +1,13 @@
-//! The requests that wait for slots that a cross-shard batch has locked, in the order of their arrival.
+//! The requests that wait for the locks of cross-shard batches, in the order of their arrival.
+//!
+//! Codes such as R8 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::Query;
+use std::collections::BTreeSet;
 
-use super::slots::Slots;
+use quorate_model_redis as kv;
+use quorate_model_redis::cross_shard::locks::LockSet;
+use quorate_proto::{Lock, Op, Query};
+
 use crate::pending::waiting::Waiting;
 
 /// Once a shard's queue has so many bytes, further requests go back to their nodes (backpressure).
@@ -10,12 +15,22 @@ const BYTES_MAX: usize = 128 << 20;
 /// What a request counts besides the data that it writes.
 const REQUEST_BYTES: usize = 1 << 10;
 
+/// A request, with the number of batches that had begun in its shard when it came.
+pub(super) type Parked = (Waiting, u64);
+
 #[derive(Debug, Default)]
-pub(crate) struct LockQueue {
-    requests: Vec<Waiting>,
+pub(super) struct LockQueue {
+    requests: Vec<Parked>,
     bytes: usize,
-    /// The slots of the writes on several slots that have entered the queue. Only some of these may be locked.
-    written: Slots,
+    /// What the requests wait to use. No new batch gets these locks, or overlapping batches could starve them (C17).
+    pub(super) wanted: LockSet,
+    /// What the writes among them will change (R8).
+    pub(super) written: LockSet,
+    /// The slots of the writes on a single slot. A connection's requests keep their order within a slot, whatever
+    /// their keys are.
+    slots_of_writes: BTreeSet<u16>,
+    /// The same for reads.
+    slots_of_reads: BTreeSet<u16>,
 }
 
 impl LockQueue {
@@ -23,39 +38,54 @@ impl LockQueue {
         self.requests.is_empty()
     }
 
-    /// Adds a request, or returns it if the queue is full.
-    pub(super) fn push(&mut self, request: Waiting) -> Option<Waiting> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Waiting> {
+        self.requests.iter().map(|(request, _)| request)
+    }
+
+    /// Adds a request that conflicts with the locks in `footprint`, or returns it if the queue is full.
+    pub(super) fn push(&mut self, (request, arrival): Parked, footprint: Vec<Lock>) -> Option<Waiting> {
         if self.bytes >= BYTES_MAX {
             return Some(request);
         }
-        self.bytes += bytes_of(&request);
-        if let Waiting::Write(queued) = &request {
-            self.written.add_if_several(&queued.op);
+        self.bytes += REQUEST_BYTES;
+        let is_whole = footprint.contains(&Lock::Shard);
+        match &request {
+            Waiting::Write(queued) => {
+                self.bytes += queued.op.bytes();
+                if !is_whole {
+                    self.slots_of_writes.extend(only(kv::slots_of_op(&queued.op)));
+                    self.written.extend(footprint.iter().copied());
+                }
+                self.wanted.extend(footprint);
+            }
+            // It waits only for the batches that it has met.
+            Waiting::Read(read) if is_whole && !matches!(read.query, Query::LockSlots(_)) => {}
+            Waiting::Read(read) => {
+                self.slots_of_reads.extend(only(kv::slots_of_query(&read.query)));
+                self.wanted.extend(footprint);
+            }
         }
-        self.requests.push(request);
+        self.requests.push((request, arrival));
         None
     }
 
-    /// Whether a write on several slots has entered the queue, and has a slot of this read.
-    pub(super) fn writes_slot_of(&self, query: &Query) -> bool {
-        !self.written.is_empty() && self.written.stop_read(query)
+    /// Whether a write may be behind one of its connection that waits here.
+    pub(super) fn precedes_write(&self, op: &Op) -> bool {
+        !self.is_empty() && only(kv::slots_of_op(op)).is_some_and(|slot| self.slots_of_writes.contains(&slot))
     }
 
-    /// Takes out the chosen requests, in order.
-    pub(crate) fn take(&mut self, which: impl Fn(&Waiting) -> bool) -> Vec<Waiting> {
-        let taken: Vec<_> = self.requests.extract_if(.., |request| which(request)).collect();
-        self.bytes -= taken.iter().map(bytes_of).sum::<usize>();
-        taken
+    /// The same for a read, which must not overtake earlier reads either.
+    pub(super) fn precedes_read(&self, query: &Query) -> bool {
+        only(kv::slots_of_query(query))
+            .is_some_and(|slot| self.slots_of_writes.contains(&slot) || self.slots_of_reads.contains(&slot))
     }
 
-    pub(super) fn take_all(&mut self) -> Vec<Waiting> {
+    pub(super) fn take_all(&mut self) -> Vec<Parked> {
         std::mem::take(self).requests
     }
 }
 
-fn bytes_of(request: &Waiting) -> usize {
-    match request {
-        Waiting::Write(queued) => REQUEST_BYTES + queued.op.bytes(),
-        Waiting::Read(_) => REQUEST_BYTES,
-    }
+/// The slot, if they are all the same.
+fn only(mut slots: impl Iterator<Item = u16>) -> Option<u16> {
+    slots.next().filter(|first| slots.all(|slot| slot == *first))
 }

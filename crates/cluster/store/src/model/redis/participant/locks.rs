@@ -1,13 +1,17 @@
-//! The leader's in-memory lock table: the one cross-shard batch that has slots of this shard, its phase, and its slots.
+//! The leader's in-memory lock table: the cross-shard batches that have locks in this shard, and their phases.
 //!
 //! Codes such as C5 name rules in `docs/internals/rules.md`.
 
-use quorate_model_redis::scripts::FreeSlots;
-use quorate_proto::{BatchId, Feature, LockToken, Op, Query};
-use quorate_raft::{Index, Term};
+use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_model_redis::cross_shard::locks::LockSet;
+use quorate_model_redis::scripts::FreeSlots;
+use quorate_proto::{BatchId, Feature, Lock, LockToken, Op, Prepare, Query, SessionWrite};
+use quorate_raft::{Index, Term};
+use quorate_storage::ShardId;
+
+use super::footprint;
 use super::lock_queue::LockQueue;
-use super::slots::Slots;
 use crate::model::context::ShardState;
 use crate::pending::search::Search;
 use crate::pending::waiting::Waiting;
@@ -16,34 +20,53 @@ use crate::records::descriptor::Descriptor;
 /// A batch that has seen this many ticks has lasted a full tick interval, which takes a fault or a long script.
 pub(super) const SLOW_TICKS: u64 = 2;
 
-/// The slot locks of a shard. They describe the end of the leader's log, not the applied state, and are valid for one
-/// term.
+/// The locks of a shard. They describe the end of the leader's log, not the applied state, and are valid for one term.
+///
+/// Invariants: no two batches have conflicting locks or the same lane, and the first request of the queue waits for a
+/// batch that is marked as awaited.
 #[derive(Default)]
 pub(crate) struct SlotLocks {
     /// The leader's term while no request needs to be checked against locks, and otherwise 0.
     pub(super) open_in: Term,
     /// The term in which this leader has read what earlier leaders prepared (C5).
     pub(super) known_in: Term,
-    /// The job that reads the prepared row, and the term in which it began.
-    pub(super) inheriting: (Term, Search<Option<Batch>>),
-    pub(super) batch: Option<Batch>,
-    /// The newest batch that has ended here. No batch up to this one gets a lock (C3).
-    pub(super) ended: Option<BatchId>,
-    /// The slots of a Finish that may not be applied yet, and its index. Writes follow it in the log, but reads must wait.
-    pub(super) finishing: Option<(Slots, Index)>,
-    pub(in crate::model::redis) queue: LockQueue,
+    /// The last term in which a follower has asked for a read index (C19).
+    pub(super) serves_followers_in: Term,
+    /// The job that reads the prepared rows, and the term in which it began.
+    pub(super) inheriting: (Term, Search<Vec<Batch>>),
+    pub(super) batches: Vec<Batch>,
+    /// How many batches have begun here.
+    pub(super) begun: u64,
+    /// For each coordinator and lane, the newest batch that has ended here. No batch up to it gets a lock (C3).
+    pub(super) ended: BTreeMap<(ShardId, u8), BatchId>,
+    /// The locks of each Finish that may not be applied yet, and its index. Writes follow it in the log, but reads must
+    /// wait.
+    pub(super) finishing: Vec<(LockSet, Index)>,
+    pub(super) queue: LockQueue,
     pub(super) counts: LockCounts,
 }
 
 #[derive(Debug)]
 pub(super) struct Batch {
     pub(super) id: BatchId,
+    /// The value of [`SlotLocks::begun`] once it had begun; 0 if it is inherited.
+    pub(super) serial: u64,
     pub(super) phase: Phase,
-    /// New requests for these slots wait in the lock queue.
-    pub(super) marked: Slots,
-    /// The slots whose `LockSlots` was served. Earlier requests have completed, and nothing else writes these slots
-    /// (C2).
-    pub(super) granted: Option<Slots>,
+    /// Whether its Finish has come. It then needs no other shard to end, so anybody may wait for it (C17).
+    pub(super) is_decided: bool,
+    /// Whether the lock queue must be looked at when it ends.
+    pub(super) is_awaited: bool,
+    /// New requests that conflict with these locks wait in the lock queue.
+    pub(super) marked: LockSet,
+    /// The locks that it never gets. A repeated request must not mark what an earlier copy is then served with.
+    pub(super) refused: LockSet,
+    /// The locks whose `LockSlots` was served. Earlier requests have completed, and nothing else writes under these
+    /// locks (C2).
+    pub(super) granted: LockSet,
+    /// The end of the log when its first `LockSlots` was served.
+    pub(super) granted_at: Option<Index>,
+    /// The slots that its Prepare writes; `None` for all.
+    pub(super) written_slots: Option<BTreeSet<u16>>,
     /// The index of the last entry by which such an earlier request removes an expired key.
     pub(super) removals_until: Index,
     pub(super) ticks: u64,
@@ -75,24 +98,69 @@ pub(super) fn lock_token_of(shard: &ShardState<'_>) -> LockToken {
     }
 }
 
+/// The prepared row that a batch would have. Lane 0 of all coordinators shares one.
+pub(super) fn lane_of(batch: BatchId) -> (ShardId, u8) {
+    match batch.lane {
+        0 => (ShardId(0), 0),
+        lane => (batch.coordinator, lane),
+    }
+}
+
+fn conflict(held: &LockSet, footprint: &[Lock]) -> bool {
+    // Even a batch without a lock has a token, which a split would void.
+    (footprint.iter()).any(|lock| *lock == Lock::Shard || held.conflicts_with(*lock))
+}
+
 impl Batch {
-    pub(super) fn new(id: BatchId, phase: Phase) -> Self {
+    pub(super) fn new(id: BatchId, serial: u64, phase: Phase) -> Self {
         Self {
             id,
+            serial,
             phase,
-            marked: Slots::default(),
-            granted: None,
+            is_decided: false,
+            is_awaited: false,
+            marked: LockSet::default(),
+            refused: LockSet::default(),
+            granted: LockSet::default(),
+            granted_at: None,
+            written_slots: None,
             removals_until: Index(0),
             ticks: 0,
         }
+    }
+
+    /// C5: a batch that an earlier leader has prepared. It needs only the locks of what it writes.
+    pub(super) fn inherited(prepare: &Prepare, shard: &Descriptor) -> Self {
+        let mut batch = Self::new(prepare.batch, 0, Phase::Prepared);
+        batch.note_prepare(prepare);
+        batch.marked.extend(footprint::written_by(prepare));
+        if shard.span.database().is_some() {
+            batch.marked.extend([Lock::Shard]);
+        } else if prepare.generation > 0 {
+            // C18: any of its slots may have a new generation.
+            let slots = footprint::slots_written_by(prepare).flatten();
+            batch.marked.extend(slots.map(Lock::Slot));
+        }
+        (batch.granted, batch.granted_at) = (batch.marked.clone(), Some(Index(0)));
+        batch
+    }
+
+    pub(super) fn note_prepare(&mut self, prepare: &Prepare) {
+        let slots = footprint::slots_written_by(prepare).flatten();
+        self.written_slots = (!prepare.flushes).then(|| slots.collect());
+        self.phase = Phase::Prepared;
     }
 
     pub(super) fn is_unprepared(&self) -> bool {
         matches!(self.phase, Phase::Locked { .. })
     }
 
-    pub(super) fn was_granted(&self, slots: &Slots) -> bool {
-        self.granted.as_ref().is_some_and(|granted| granted.covers(slots))
+    pub(super) fn is_slow(&self) -> bool {
+        self.ticks >= SLOW_TICKS
+    }
+
+    pub(super) fn was_granted(&self, mut locks: impl Iterator<Item = Lock>) -> bool {
+        self.granted_at.is_some() && locks.all(|lock| self.granted.covers(lock))
     }
 }
 
@@ -112,86 +180,144 @@ impl SlotLocks {
     ) -> Option<&mut Batch> {
         let is_own =
             shard.serves() && self.known_in == shard.raft.term() && lock_token == lock_token_of(shard);
-        self.batch
-            .as_mut()
-            .filter(|batch| is_own && batch.id == id && batch.is_unprepared())
+        (self.batches.iter_mut()).find(|batch| is_own && batch.id == id && batch.is_unprepared())
     }
 
-    pub(super) fn slow_batch(&self) -> Option<&Batch> {
-        self.batch.as_ref().filter(|batch| batch.ticks >= SLOW_TICKS)
+    pub(super) fn position(&self, id: BatchId) -> Option<usize> {
+        self.batches.iter().position(|batch| batch.id == id)
     }
 
-    /// Whether a slow batch has locked this slot. Background work skips it, so as not to delay the other slots.
+    pub(super) fn note_ended(&mut self, batch: BatchId) {
+        let ended = self.ended.entry(lane_of(batch)).or_insert(batch);
+        *ended = batch.max(*ended);
+    }
+
+    pub(super) fn has_slow_batch(&self) -> bool {
+        self.batches.iter().any(Batch::is_slow)
+    }
+
+    /// Whether a slow batch has a lock in this slot. Background work skips it, so as not to delay the other slots.
     pub(crate) fn is_stalled(&self, slot: u16) -> bool {
-        self.slow_batch().is_some_and(|batch| batch.marked.has(slot))
+        (self.batches.iter()).any(|batch| batch.is_slow() && batch.marked.conflicts_with(Lock::Slot(slot)))
     }
 
-    pub(super) fn blocks_write(&self, op: &Op) -> bool {
-        self.batch
-            .as_ref()
-            .is_some_and(|batch| batch.marked.stop_write(op))
+    /// Whether one of the first `begun` batches conflicts with a request, which is then taken to wait for it.
+    fn awaits_batch(&mut self, footprint: &[Lock], begun: u64) -> bool {
+        let mut batches = self.batches.iter_mut();
+        let holder = batches.find(|batch| batch.serial <= begun && conflict(&batch.marked, footprint));
+        holder.map(|batch| batch.is_awaited = true).is_some()
     }
 
-    /// Whether a read must wait in the lock queue: for a lock on one of its slots, or behind a write to one that waits
-    /// for the lock on another (R8). The latter is optional, and ends when the batch turns out slow.
-    pub(super) fn blocks_read(&self, query: &Query) -> bool {
-        self.batch.as_ref().is_some_and(|batch| {
-            batch.marked.stop_read(query) || batch.ticks < SLOW_TICKS && self.queue.writes_slot_of(query)
-        })
+    /// If a write must wait in the lock queue, its footprint.
+    pub(super) fn blocks_write(&mut self, op: &Op, session: Option<&SessionWrite>) -> Option<Vec<Lock>> {
+        self.batches.first()?;
+        let footprint = footprint::of_write(op, session);
+        (self.awaits_batch(&footprint, u64::MAX) || self.queue.precedes_write(op)).then_some(footprint)
     }
 
-    /// The slots that scripts which begin now may use without having declared them (C16). A batch that marks one of
-    /// them later is granted it only after these scripts (C2).
+    /// The same for a read, which came when `begun` batches had begun.
+    pub(super) fn blocks_read(&mut self, query: &Query, in_order: bool, begun: u64) -> Option<Vec<Lock>> {
+        self.batches.first()?;
+        let footprint = footprint::of_read(query);
+        let is_blocked = match footprint[..] {
+            [] => false,
+            // It is no snapshot of several slots, so it may as well have come before later batches.
+            [Lock::Shard] => self.awaits_batch(&footprint, begun),
+            _ => {
+                self.awaits_batch(&footprint, u64::MAX)
+                    || in_order && self.queue.precedes_read(query)
+                    // R8: this wait is optional, and ends when the write turns out to wait long.
+                    || conflict(&self.queue.written, &footprint)
+                        && !self.batches.iter().any(|batch| batch.is_awaited && batch.is_slow())
+            }
+        };
+        is_blocked.then_some(footprint)
+    }
+
+    /// The slots that scripts which begin now may use without having declared them (C16). A batch that marks a key in
+    /// one of them later is granted it only after these scripts (C2).
     pub(in crate::model::redis) fn free_slots(
         &self,
         shard: &ShardState<'_>,
         cluster_version: u16,
     ) -> FreeSlots {
-        let mut free = FreeSlots::default();
-        if cluster_version >= Feature::OneShardCommands.since() && self.known_in == shard.raft.term() {
-            free.span = shard.descriptor.span.slots();
-            let marked = self.batch.iter().map(|batch| &batch.marked);
-            for locked in marked.chain(self.finishing.iter().map(|(slots, _)| slots)) {
-                locked.take_from(&mut free);
-            }
+        let marked = self.batches.iter().map(|batch| &batch.marked);
+        let all = marked.chain(self.finishing.iter().map(|(locks, _)| locks));
+        if cluster_version < Feature::OneShardCommands.since()
+            || self.known_in != shard.raft.term()
+            || all.clone().any(|locks| locks.contains(Lock::Shard))
+        {
+            return FreeSlots::default();
         }
-        free
+        FreeSlots {
+            span: shard.descriptor.span.slots(),
+            locked: all.flat_map(LockSet::slots).collect(),
+        }
     }
 
     pub(super) fn awaits_finish(&self, query: &Query, applied: Index) -> bool {
-        (self.finishing.as_ref()).is_some_and(|(slots, index)| applied < *index && slots.stop_read(query))
+        if self.finishing.iter().all(|(_, index)| *index <= applied) {
+            return false;
+        }
+        let footprint = footprint::of_read(query);
+        (self.finishing.iter()).any(|(locks, index)| applied < *index && conflict(locks, &footprint))
     }
 
-    pub(super) fn granted(&self) -> Option<&Slots> {
-        self.batch.as_ref()?.granted.as_ref()
+    /// The end of the log when the first of the batches that conflict with a request was granted a lock.
+    fn granted_at(&self, footprint: impl FnOnce() -> Vec<Lock>) -> Option<Index> {
+        self.batches.first()?;
+        let footprint = footprint();
+        let batches = self.batches.iter();
+        (batches.filter(|batch| conflict(&batch.granted, &footprint)))
+            .filter_map(|batch| batch.granted_at)
+            .min()
     }
 
-    /// Whether a batch may have committed on the slots of a read, although the applied state does not show it yet.
+    /// Whether a batch was granted a lock that conflicts with this write.
+    pub(crate) fn forbids(&self, op: &Op, session: Option<&SessionWrite>) -> bool {
+        self.granted_at(|| footprint::of_write(op, session)).is_some()
+    }
+
+    /// If a batch may have committed on the keys of a read although the applied state does not show it yet, an index up
+    /// to which all entries are older than that batch.
+    pub(crate) fn ahead_of(&self, query: &Query, applied: Index) -> Option<Index> {
+        if self.awaits_finish(query, applied) {
+            return Some(Index(0));
+        }
+        self.granted_at(|| footprint::of_read(query))
+    }
+
+    /// Whether [`SlotLocks::ahead_of`] finds a batch.
     pub(crate) fn is_ahead_of(&self, query: &Query, applied: Index) -> bool {
-        self.granted().is_some_and(|slots| slots.stop_read(query)) || self.awaits_finish(query, applied)
+        self.ahead_of(query, applied).is_some()
     }
 
     /// Records that a read which came before the lock removes an expired key, with the entry at `index`.
     pub(crate) fn note_removal(&mut self, removal: &Op, index: Index) {
-        if let Some(batch) = self
-            .batch
-            .as_mut()
-            .filter(|batch| batch.marked.stop_write(removal))
-        {
-            batch.removals_until = index;
+        for batch in &mut self.batches {
+            if conflict(&batch.marked, &footprint::of_write(removal, None)) {
+                batch.removals_until = index;
+            }
         }
     }
 
-    /// The batch that has been prepared for so long that the shard should ask the coordinator for its decision.
-    pub(crate) fn in_doubt(&self) -> Option<BatchId> {
-        self.slow_batch()
-            .filter(|batch| !batch.is_unprepared())
-            .map(|batch| batch.id)
+    /// The batches that have been prepared for so long that the shard should ask their coordinators for the decisions.
+    pub(crate) fn in_doubt(&self) -> impl Iterator<Item = BatchId> {
+        let batches = self.batches.iter();
+        (batches.filter(|batch| batch.is_slow() && !batch.is_unprepared())).map(|batch| batch.id)
     }
 
-    /// How many slots are locked or prepared, and for how many ticks they have been.
+    /// How many slots have a lock, and for how many ticks the oldest batch has been here.
     pub(crate) fn held(&self, descriptor: &Descriptor) -> Option<(u32, u64)> {
-        (self.batch.as_ref()).map(|batch| (batch.marked.count(descriptor), batch.ticks))
+        let ticks = self.batches.iter().map(|batch| batch.ticks).max()?;
+        let marked = self.batches.iter().map(|batch| &batch.marked);
+        if marked.clone().any(|locks| locks.contains(Lock::Shard)) {
+            return Some((descriptor.span.slot_count().into(), ticks));
+        }
+        Some((
+            BTreeSet::from_iter(marked.flat_map(LockSet::slots)).len() as u32,
+            ticks,
+        ))
     }
 
     pub(crate) fn take_counts(&mut self) -> LockCounts {
@@ -199,11 +325,9 @@ impl SlotLocks {
     }
 
     /// C3: drops all locks, and takes out the requests that wait for them.
-    pub(crate) fn take_all(&mut self) -> Vec<Waiting> {
-        let Self {
-            mut queue, counts, ..
-        } = std::mem::take(self);
-        self.counts = counts;
-        queue.take_all()
+    pub(crate) fn take_all(&mut self) -> impl Iterator<Item = Waiting> + use<> {
+        let mut old = std::mem::take(self);
+        (self.counts, self.serves_followers_in) = (old.counts, old.serves_followers_in);
+        old.queue.take_all().into_iter().map(|(request, _)| request)
     }
 }

@@ -5,14 +5,15 @@
 //!
 //! Codes such as C7 name rules in `docs/internals/rules.md`.
 
+use bytes::Bytes;
 use quorate_model_common::Txn;
 use quorate_model_common::layout::malformed;
 use quorate_model_common::sessions::{self, Standing};
-use quorate_model_redis::cross_shard::participant::{prepared_key, untagged};
+use quorate_model_redis::cross_shard::participant::{prepared_key, prepared_range, untagged};
 use quorate_model_redis::encodings;
 use quorate_model_redis::watches::Hidden;
 use quorate_proto::{
-    Answer, Feature, Finish, Op, Prepare, PreparedAnswer, Ran, Reply, SessionTotals, SessionWrite,
+    Answer, BatchId, Feature, Finish, Op, Prepare, PreparedAnswer, Ran, Reply, SessionTotals, SessionWrite,
 };
 use quorate_request::Address;
 use quorate_storage::engine::{EngineError, View};
@@ -22,11 +23,26 @@ use crate::model::notes::Note;
 use crate::model::redis::Redis;
 use crate::records::descriptor::{Applied, Descriptor};
 
-/// Reads the shard's prepared batch, if there is one.
-pub(crate) fn load(view: &dyn View, of: &Descriptor) -> Result<Option<Prepare>, EngineError> {
-    let row = view.get(&prepared_key(of.sessions))?;
-    row.map(|row| Prepare::decode(&row).map_err(|_| malformed("prepared row")))
-        .transpose()
+/// Reads the shard's prepared batches.
+pub(crate) fn load(view: &dyn View, of: &Descriptor) -> Result<Vec<Prepare>, EngineError> {
+    let (start, end) = prepared_range(of.sessions);
+    view.scan(&start, &end).map(|pair| decode(&pair?.1)).collect()
+}
+
+/// Whether the shard has a prepared batch.
+pub(crate) fn is_any(view: &dyn View, of: &Descriptor) -> Result<bool, EngineError> {
+    let (start, end) = prepared_range(of.sessions);
+    Ok(view.scan(&start, &end).next().transpose()?.is_some())
+}
+
+/// Reads the batch that is prepared in the same lane as this one.
+fn in_lane_of(view: &dyn View, of: &Descriptor, batch: BatchId) -> Result<Option<Prepare>, EngineError> {
+    let row = view.get(&prepared_key(of.sessions, batch))?;
+    row.as_ref().map(decode).transpose()
+}
+
+fn decode(row: &Bytes) -> Result<Prepare, EngineError> {
+    Prepare::decode(row).map_err(|_| malformed("prepared row"))
 }
 
 /// Looks up a batch's write in the exactly-once session table, to see whether it is new or already has an outcome.
@@ -51,10 +67,10 @@ pub(crate) fn put(
 ) -> Result<Answer, EngineError> {
     // C7: the lock must be from this entry's term. Each term begins with an empty entry, so that is also the term of
     // `before`.
-    if prepare.lock_token.term != before.term || load(txn, of)?.is_some() {
+    if prepare.lock_token.term != before.term || in_lane_of(txn, of, prepare.batch)?.is_some() {
         return Ok(Answer::Nil);
     }
-    // C10: the session is checked again, because it can be forgotten without a write to the locked slot.
+    // C10: the session is checked again, because it can be forgotten without a write under its lock.
     for answer in &prepare.answers {
         if matches!(
             standing(txn, of, totals, before.stamp_ms, &answer.write)?,
@@ -63,7 +79,7 @@ pub(crate) fn put(
             return Ok(Answer::Nil);
         }
     }
-    txn.put(prepared_key(of.sessions), prepare.encode());
+    txn.put(prepared_key(of.sessions, prepare.batch), prepare.encode());
     Ok(Answer::Ok)
 }
 
@@ -73,9 +89,9 @@ pub(crate) fn take(
     of: &Descriptor,
     finish: &Finish,
 ) -> Result<Option<Prepare>, EngineError> {
-    let prepare = load(txn, of)?.filter(|prepare| prepare.batch == finish.batch);
+    let prepare = in_lane_of(txn, of, finish.batch)?.filter(|prepare| prepare.batch == finish.batch);
     if prepare.is_some() {
-        txn.delete(prepared_key(of.sessions));
+        txn.delete(prepared_key(of.sessions, finish.batch));
     }
     Ok(prepare.filter(|_| finish.commits))
 }

@@ -2,13 +2,15 @@
 //!
 //! Codes such as C2 name rules in `docs/internals/rules.md`.
 
+use std::collections::BTreeSet;
+
 use quorate_model_redis::cross_shard::participant::slot_of_row;
 use quorate_model_redis::{self as kv, slot_of};
-use quorate_proto::{LockSlots, Op};
+use quorate_proto::{Lock, LockSlots, Op};
 use quorate_raft::Index;
 use rustc_hash::FxHashMap;
 
-use super::slots::Slots;
+use super::footprint::asked_by;
 use crate::records::descriptor::Descriptor;
 
 /// The index of the last entry that writes each slot. Valid for one term.
@@ -42,6 +44,8 @@ impl WrittenSlots {
         };
         let mut add = |slot| _ = by_slot.insert(slot, index);
         match op {
+            // A Prepare changes no key, and only the lock table knows what a Finish writes.
+            Op::Prepare(_) | Op::Finish(_) => {}
             Op::Ran(ran) => {
                 add(ran.slot);
                 let rows = ran.changes.iter();
@@ -56,10 +60,27 @@ impl WrittenSlots {
         }
     }
 
+    /// Records a Finish that writes these slots, or any if `None`.
+    pub(super) fn add_finish(&mut self, slots: Option<&BTreeSet<u16>>, index: Index) {
+        match slots {
+            Some(slots) => slots.iter().for_each(|slot| self.add_slot(*slot, index)),
+            None => self.any = index,
+        }
+    }
+
     /// The last entry that may write a slot of the lock. `None` if that may be any entry.
     pub(crate) fn last_write(&self, lock: &LockSlots, descriptor: &Descriptor) -> Option<Index> {
-        let (by_slot, asked) = (self.by_slot.as_ref()?, Slots::asked_by(lock, descriptor));
-        let written = asked.listed()?.filter_map(|slot| by_slot.get(&slot).copied());
+        let asked = asked_by(lock, descriptor);
+        if asked.iter().any(|(_, lock)| *lock == Lock::Shard) {
+            return None;
+        }
+        self.last_write_of(asked.into_iter().map(|(slot, _)| slot))
+    }
+
+    /// Like [`Self::last_write`], for these slots.
+    pub(crate) fn last_write_of(&self, slots: impl Iterator<Item = u16>) -> Option<Index> {
+        let by_slot = self.by_slot.as_ref()?;
+        let written = slots.filter_map(|slot| by_slot.get(&slot).copied());
         Some(written.fold(self.any, Index::max))
     }
 }

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_proto::{Echo, Unsplittable};
+use quorate_proto::Echo;
 use quorate_raft::Term;
 use quorate_request::Span;
 use quorate_storage::{ShardId, StoreId};
@@ -45,7 +45,7 @@ impl KeySources {
         let last = self.numbers.insert((store, echo.worker), echo.reported);
         let mut has_missed = last.is_some_and(|last| last != echo.reported);
         for led in echo.shards.iter().filter(|replica| replica.leads) {
-            if led.span.as_unsplittable() == Some(Unsplittable::Coordinator) {
+            if led.span.is_coordinator() {
                 continue; // it has no keys
             }
             let known = self.leaders.get(&led.shard);

@@ -10,7 +10,7 @@
 
 use quorate_proto::{
     ChangedKeys, Echo, EntryMark, Feature, PeerMessage, Probe, PubSubMessage, Publication, Published,
-    ShardProgress, Topic, Unsplittable,
+    ShardProgress, Topic,
 };
 use quorate_raft::{Index, Term};
 use quorate_request::Span;
@@ -363,7 +363,7 @@ impl Listening {
         };
         if to != io.id() && !io.peer_knows(to, Feature::MessageOrder) {
             // An older store would take the coordinator for a shard with keys.
-            shards.retain(|replica| replica.span.as_unsplittable() != Some(Unsplittable::Coordinator));
+            shards.retain(|replica| !replica.span.is_coordinator());
         }
         Echo {
             probe,

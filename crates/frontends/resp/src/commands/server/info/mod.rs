@@ -328,12 +328,11 @@ fn sentinel(lines: &mut Lines, session: &ClientSession, ctx: &ClientContext<'_>)
 
 fn quorate(lines: &mut Lines, _session: &ClientSession, ctx: &ClientContext<'_>) {
     let node = ctx.node;
-    let coordinator = quorate_proto::Unsplittable::Coordinator.span();
     let shards = node
         .routes
         .iter()
         .chain(&node.regions)
-        .filter(|route| route.span != coordinator);
+        .filter(|route| !route.span.is_coordinator());
     let led = shards.clone().filter(|route| route.leader == Some(node.store));
     lines.add("cluster_id", node.cluster);
     lines.add("store_id", node.store);

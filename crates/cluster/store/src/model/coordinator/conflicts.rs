@@ -1,0 +1,97 @@
+//! Keeps the transactions of a batch from being delayed by each other. Those whose locks are refused leave the batch. If
+//! a shard or a script turns out slow, the batch is dropped, and its transactions are grouped anew.
+//!
+//! Codes such as C17 name rules in `docs/internals/rules.md`.
+
+use std::collections::BTreeSet;
+
+use quorate_model_redis::cross_shard::locks::LockSet;
+
+use super::batch::{Batch, Phase, Shared};
+use super::io::{Environment, Outbox};
+use super::member::Member;
+use super::pace::Pace;
+
+/// A pass begins no transaction after 10 ms, so one that lasts this long is in a slow one.
+const SLOW_PASS_US: u64 = 50_000;
+
+/// The locks that a batch's last requests did not get.
+#[derive(Default)]
+pub(super) struct Refused {
+    pub(super) locks: LockSet,
+    /// The routing slots of the requests that got none.
+    pub(super) requests: Vec<u16>,
+}
+
+impl Batch {
+    /// C17: takes out the transactions that need a refused lock, and the later ones of their connections.
+    pub(super) fn remove_refused(
+        &mut self,
+        env: &Environment<'_>,
+        shared: &mut Shared<'_>,
+        out: &mut Outbox,
+    ) {
+        let refused = std::mem::take(&mut self.refused);
+        if refused.locks.is_empty() && refused.requests.is_empty() {
+            return;
+        }
+        let shards = BTreeSet::from_iter(refused.requests.iter().map(|slot| (env.shard_of)(*slot)));
+        let mut origins = BTreeSet::new();
+        let must_leave = |member: &mut Member| {
+            let lacking = Vec::from_iter(member.needs.iter().filter_map(|need| {
+                (need.lock()).filter(|lock| {
+                    refused.locks.contains(*lock) || shards.contains(&(env.shard_of)(need.slot()))
+                })
+            }));
+            if !lacking.is_empty() {
+                // If a batch of this coordinator has them, the transaction then waits for that one instead of asking again.
+                member.locks.extend(lacking);
+                member.refusals += 1;
+                origins.insert(member.origin);
+                out.output.conflicts += 1;
+            }
+            origins.contains(&member.origin)
+        };
+        let ran = self.executor.count();
+        let next = self.members().get(ran).map(|next| next.origin);
+        let left = Vec::from_iter(self.admitted.members.extract_if(ran.., must_leave));
+        if left.first().map(|first| first.origin) == next {
+            // The error was meant for a transaction that may have left.
+            self.executor.refusal = None;
+        }
+        shared.queue.take_refused(left, env, shared.pace, out);
+    }
+
+    /// When the present step turns out slow, if the batch has transactions that need not wait for it.
+    pub(super) fn slow_from_us(&self, pace: &Pace) -> Option<u64> {
+        match self.phase {
+            _ if !self.admitted.is_mixed || self.id.lane == 0 || self.is_slow => None,
+            Phase::Locking if !self.participants.have_answered() => Some(self.asked_us + pace.late_us()),
+            Phase::Running { since_us, .. } if self.members().iter().any(|member| member.has_script) => {
+                Some(since_us + SLOW_PASS_US)
+            }
+            _ => None,
+        }
+    }
+
+    /// Checks whether the batch has just turned out slow. Returns whether it is to be dropped for that.
+    pub(super) fn regroups(&mut self, env: &Environment<'_>, pace: &mut Pace) -> bool {
+        let now_us = env.times.mono_us;
+        if self.slow_from_us(pace).is_none_or(|from_us| now_us < from_us) {
+            return false;
+        }
+        self.is_slow = true;
+        if matches!(self.phase, Phase::Running { .. }) {
+            let may = pace.may_regroup(now_us);
+            self.admitted
+                .members
+                .iter_mut()
+                .for_each(|member| member.is_apart |= may);
+            return may;
+        }
+        let known = pace.slow_shards.len();
+        pace.slow_shards
+            .extend(self.participants.awaited().map(env.shard_of));
+        pace.slow_shards.len() > known && pace.may_regroup(now_us)
+    }
+}
