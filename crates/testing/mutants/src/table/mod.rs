@@ -9,6 +9,7 @@ mod bad_disks;
 mod batches;
 mod clients;
 mod consensus;
+mod coordinators;
 mod counts;
 mod fast_path;
 mod fields;
@@ -150,6 +151,7 @@ pub fn mutants() -> Vec<Mutant> {
         health::MUTANTS,
         bad_disks::MUTANTS,
         batches::MUTANTS,
+        coordinators::MUTANTS,
         one_shard::MUTANTS,
         workers::MUTANTS,
         sizes::MUTANTS,

@@ -24,8 +24,10 @@ macro_rules! scenes {
 
 #[cfg(test)]
 mod all_shards;
+mod bystanders;
 mod clients;
 mod clocks;
+mod coordinators;
 mod decisions;
 mod gathered;
 mod holds;
@@ -60,6 +62,8 @@ pub(crate) fn all() -> Vec<fn(u64) -> Played> {
         one_shard::SCENES,
         trips::SCENES,
         gathered::SCENES,
+        bystanders::SCENES,
+        coordinators::SCENES,
     ]
     .concat()
 }

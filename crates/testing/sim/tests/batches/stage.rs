@@ -23,7 +23,7 @@ const SHARD_C: u64 = 2;
 pub(super) const INCREMENT: &str = "multi; incr a; incr b; exec";
 
 /// The round trip between two nodes in [`Stage::count_trips`].
-const TRIP_US: u64 = 40 * MILLISECOND;
+pub(super) const TRIP_US: u64 = 40 * MILLISECOND;
 
 pub(super) struct Stage {
     pub(super) world: World,
@@ -97,10 +97,12 @@ impl Stage {
     pub(super) fn of(mut setup: Setup, seed: u64) -> Result<Self, Violation> {
         setup.plan.transactions.get_or_insert_default();
         setup.plan.round_us = Some(MILLISECOND);
+        let release = setup.plan.upgrade.as_ref().map(|upgrade| upgrade.from);
         let mut stage = Self {
             world: setup.shards(3).seed(seed).start(),
             decider: 0,
         };
+        release.inspect(|release| stage.world.set_release(*release));
         for node in 0..stage.world.node_count() {
             while stage.world.connect(node).is_none() {
                 assert!(
