@@ -30,7 +30,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "holds",
         check: "requests on all slots wait",
         file: "crates/cluster/store/src/model/redis/participant/footprint.rs",
-        original: "=> `vec![Lock::Shard]`, Op::SweepElements",
+        original: "Op::Merge(_) => { `vec![Lock::Shard]`",
         replacement: "Vec::from_iter((*op != Op::Flush).then_some(Lock::Shard))",
     },
     Mutant {
