@@ -362,6 +362,7 @@ fn open_engine(dir: &DataDir, config: &ServerConfig) -> Result<LsmEngine, RunErr
     let options = LsmOptions {
         tidy: crate::allocator::tidy,
         do_writes_wait: false,
+        threads: config.engine_threads,
         open_files: descriptors::tables_max(config.connections_max),
         ..memory::for_engine(memory::usable_bytes(), config.cache_bytes)
     };

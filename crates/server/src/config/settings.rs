@@ -303,6 +303,11 @@ settings! {
         /// Size of the data cache. A node uses at most a quarter of its machine's or container's memory for it.
         cache_bytes: Size as u64 = ByteSize::mib(memory::for_cache_mib(1)) => "a quarter of the memory",
             in ByteSize::mib(8)..=ByteSize::gib(1 << 12);
+        /// Most threads that write one flush of the state engine, and most compactions that run at once.
+        ///
+        /// More than one are used only while that work is behind.
+        #[arg(hide_short_help = true)]
+        engine_threads: Count as usize = default_workers() => "a quarter of the cores, from 1 to 8", in 1..=64;
         /// Size of a segment of the Raft log.
         log_segment_bytes: Size as u64 = ByteSize::mib((memory::for_log_mib(memory::usable_bytes()) / 2).min(64))
             => "a 16th of the memory, at most 64MiB",

@@ -178,7 +178,7 @@ impl<'a> Compactor<'a> {
         self.shared.layers().tables.levels.clone()
     }
 
-    /// Runs a single leveled compaction, so that dropped ranges and dead data need not wait for a whole series.
+    /// Runs a single round of leveled compactions, so that dropped ranges and dead data need not wait for a whole series.
     fn compact_by_size(&self) -> Result<Step, EngineError> {
         let levels = self.levels();
         let below = levels[1..].iter().find(|level| level.tables > 0);
@@ -186,18 +186,27 @@ impl<'a> Compactor<'a> {
         if levels[0].tables >= RUNS.into() && !self.shared.space.has_for_compaction(needed) {
             return Ok(Step::NoSpace);
         }
-        let step = self.compact(RUNS, self.shared.options.table_bytes)?;
+        // Level 0 grows whenever any level is behind, because the tree compacts the most overfull one first.
+        let threads = self.shared.options.threads;
+        let is_behind = levels[0].runs >= RUNS_WAITING
+            && self
+                .shared
+                .space
+                .has_for_compaction(needed + threads as u64 * COMPACTION_BYTES_MAX);
+        let count = if is_behind { threads } else { 1 };
+        let step = self.compact(count, RUNS, self.shared.options.table_bytes)?;
         if step == Step::Done {
             self.shared.request_compaction(&mut self.shared.layers());
         }
         Ok(step)
     }
 
-    fn compact(&self, runs: u8, table_bytes: u64) -> Result<Step, EngineError> {
+    fn compact(&self, count: usize, runs: u8, table_bytes: u64) -> Result<Step, EngineError> {
         // Below level 0, the tree only compacts with a level's first run.
         debug_assert!(self.levels()[1..].iter().all(|level| level.runs <= 1));
-        let step = self.shared.tree.compact(runs, table_bytes)?;
-        if step == Step::Done {
+        let step = self.shared.tree.compact(count, runs, table_bytes)?;
+        // One of several may have succeeded. Its tables must be known before the leftovers of the others are removed.
+        if step == Step::Done || count > 1 {
             self.shared.publish(None)?;
             self.shared.delete_files()?;
         }
@@ -365,10 +374,10 @@ impl<'a> Compactor<'a> {
                 return Ok(None);
             }
             // With a threshold of 0, no level but the last may hold anything.
-            let mut step = self.compact(0, table_bytes)?;
+            let mut step = self.compact(1, 0, table_bytes)?;
             if step == Step::Nothing && runs > 0 {
                 // The tree may be stuck on a table that it cannot compact, and then overlooks level 0.
-                step = self.compact(1, table_bytes)?;
+                step = self.compact(1, 1, table_bytes)?;
             }
             match step {
                 Step::Done => {}

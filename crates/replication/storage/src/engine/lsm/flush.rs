@@ -1,9 +1,17 @@
 //! The flush thread, which writes sealed memtables to level 0 as one sorted run.
+//!
+//! When flushes are behind, several threads each write a range of the run's keys. The tables of all ranges are added to the
+//! tree together, so the engine still holds a prefix of its batches after a crash.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
+use super::large_values::Range;
 use super::layers::{Flush, Shared};
+use super::memtable::Memtable;
+use super::merge::changes;
 use super::tree::Step;
 use crate::engine::EngineError;
 
@@ -13,6 +21,9 @@ const RUNS_MAX: usize = 200;
 const RETRY_EVERY: Duration = Duration::from_millis(100);
 /// After this many retries without disk space, the engine fails.
 const RETRIES_MAX: u32 = if cfg!(test) { 20 } else { 300 };
+/// How many keys are considered as the border between two threads' ranges. Memtables are larger than their keys and
+/// values, so there may be far fewer.
+const CANDIDATES_PER_PART: usize = 256;
 
 /// Runs until the engine is closed or fails.
 pub(super) fn run(shared: &Shared) -> Result<(), EngineError> {
@@ -41,7 +52,11 @@ fn write(shared: &Shared, flush: &Flush) -> Result<bool, EngineError> {
             let tables = Arc::clone(&shared.layers().tables);
             let run = tables.run_of(&memtables)?;
             drop(tables);
-            let step = shared.tree.write(run)?;
+            // Each range has a full memtable's worth. Compactions are triggered by the number of tables in level 0, so
+            // smaller ones would cause more of them.
+            let parts = (bytes as usize / shared.options.memtable_bytes).clamp(1, shared.options.threads);
+            let ranges = divide(&memtables, parts, bytes as usize);
+            let step = shared.tree.write_in_parts(&ranges, |range| run.rows(range))?;
             shared.space.set_used_up(step == Step::NoSpace);
             if step == Step::Done {
                 return Ok(true);
@@ -57,4 +72,26 @@ fn write(shared: &Shared, flush: &Flush) -> Result<bool, EngineError> {
         std::thread::sleep(RETRY_EVERY);
     }
     Ok(false)
+}
+
+/// Divides all keys into at most `parts` ranges, in which the memtables have about equally many of their `bytes`.
+fn divide(memtables: &[Arc<Memtable>], parts: usize, bytes: usize) -> Vec<Range> {
+    let mut candidates = Vec::new();
+    if parts > 1 {
+        let (step, mut passed) = (bytes / (parts * CANDIDATES_PER_PART), 0);
+        let look = |key: &[u8], value: Option<&[u8]>| {
+            if passed > step {
+                candidates.push(Bytes::copy_from_slice(key));
+                passed = 0;
+            }
+            passed += key.len() + value.map_or(0, <[u8]>::len);
+        };
+        changes(memtables, b"", b"", look).for_each(drop);
+    }
+    let mut borders =
+        Vec::from_iter((1..parts).filter_map(|nth| candidates.get(nth * candidates.len() / parts)));
+    borders.dedup();
+    let (borders, unbounded) = (borders.into_iter().cloned(), [Bytes::new()]);
+    let starts = unbounded.clone().into_iter().chain(borders.clone());
+    starts.zip(borders.chain(unbounded)).collect()
 }

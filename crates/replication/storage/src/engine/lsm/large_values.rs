@@ -90,17 +90,13 @@ impl Tables {
         Ok(row)
     }
 
-    /// The sorted run that flushes these memtables (newest first), with large values separated.
-    pub(super) fn run_of<'a>(
-        &self,
-        memtables: &'a [Arc<Memtable>],
-    ) -> Result<impl Iterator<Item = Item> + use<'a>, EngineError> {
+    /// The sorted run that flushes these memtables (newest first).
+    pub(super) fn run_of<'a>(&self, memtables: &'a [Arc<Memtable>]) -> Result<NewRun<'a>, EngineError> {
         let has_notes = self
             .keys(&own(NOTE, b""), &own(NOTE + 1, b""))
             .next()
             .transpose()?
             .is_some();
-        // The keys that gain or lose a separated value.
         let mut keys = Vec::new();
         if has_notes
             || memtables
@@ -117,26 +113,7 @@ impl Tables {
             };
             changes(memtables, b"", b"", look).collect::<Result<(), EngineError>>()?;
         }
-        let own_rows = [VALUE, NOTE].into_iter().flat_map(move |kind| {
-            keys.clone().into_iter().map(move |key| {
-                let newest = memtables
-                    .iter()
-                    .find_map(|memtable| memtable.get(Hash::of(&key), &key, NEWEST))
-                    .flatten();
-                let large = newest.as_deref().filter(|value| is_separated(&key, Some(value)));
-                Item::new(
-                    &own(kind, &key),
-                    if kind == VALUE {
-                        large
-                    } else {
-                        large.and(Some(b""))
-                    },
-                )
-            })
-        });
-        Ok(changes(memtables, b"", OWN, marked)
-            .chain(own_rows)
-            .chain(changes(memtables, AFTER_OWN, b"", marked)))
+        Ok(NewRun { memtables, keys })
     }
 
     /// Tombstones for the rows left in these internal ranges. A value and its note are always deleted together, even if
@@ -153,6 +130,44 @@ impl Tables {
             }
         }
         Ok(keys.into_iter().map(|key| Item::new(&key, None)))
+    }
+}
+
+/// The rows that a flush writes, with large values separated.
+pub(super) struct NewRun<'a> {
+    /// Newest first.
+    memtables: &'a [Arc<Memtable>],
+    /// The keys that gain or lose a separated value.
+    keys: Vec<Bytes>,
+}
+
+impl<'a> NewRun<'a> {
+    /// The rows of `[start, end)` in ascending order. No bound may lie among the internal keys.
+    pub(super) fn rows<'r>(&'r self, (start, end): &'r Range) -> impl Iterator<Item = Item> + use<'a, 'r> {
+        let memtables = self.memtables;
+        let own_row = move |kind, key: &Bytes| {
+            let newest = memtables
+                .iter()
+                .find_map(|memtable| memtable.get(Hash::of(key), key, NEWEST))
+                .flatten();
+            let large = newest.as_deref().filter(|value| is_separated(key, Some(value)));
+            let value = if kind == VALUE {
+                large
+            } else {
+                large.and(Some(&b""[..]))
+            };
+            Item::new(&own(kind, key), value)
+        };
+        let has_own = start[..] <= *OWN && (end.is_empty() || *OWN < end[..]);
+        let keys = if has_own { &self.keys[..] } else { &[] };
+        let own_rows = [VALUE, NOTE]
+            .into_iter()
+            .flat_map(move |kind| keys.iter().map(move |key| own_row(kind, key)));
+        let [before, after] = around_own(start, end).map(|part| {
+            let rows = part.map(|(start, end)| changes(memtables, start, end, marked));
+            rows.into_iter().flatten()
+        });
+        before.chain(own_rows).chain(after)
     }
 }
 

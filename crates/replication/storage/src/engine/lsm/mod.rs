@@ -93,6 +93,9 @@ pub struct LsmOptions {
     pub recent_bytes: usize,
     /// The target size of the tables that a compaction writes.
     pub table_bytes: u64,
+    /// The most threads that share a flush, and the most compactions that run at once. More than one are used only while
+    /// that work is behind.
+    pub threads: usize,
     /// The limit on open table files, which compete with the sockets of clients and peers for descriptors.
     pub open_files: usize,
     /// Called by each background thread about once a second between tasks, so that the allocator can release the memory
@@ -110,6 +113,7 @@ impl Default for LsmOptions {
             // Two memtables, each of which is a little more than full.
             recent_bytes: 40 << 20,
             table_bytes: 16 << 20,
+            threads: 1,
             open_files: (files_max.unwrap_or(u64::MAX) / 8).min(1 << 16) as usize,
             tidy: || (),
         }

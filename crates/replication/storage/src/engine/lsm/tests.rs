@@ -4,6 +4,7 @@
 mod dead_data;
 mod range_sizes;
 mod reads;
+mod threads;
 mod tombstone_ranges;
 
 use std::collections::BTreeMap;
@@ -282,14 +283,14 @@ fn tables_move_into_a_level_that_a_dropped_range_has_emptied() {
             put(&mut engine, n, Some(value(n))).unwrap();
         }
         engine.durability().make_durable().unwrap();
-        shared.tree.compact(1, 1).unwrap();
+        shared.tree.compact(1, 1, 1).unwrap();
     }
     shared
         .tree
         .drop_tables(crate::engine::bounds(&key(1), &key(2)).unwrap())
         .unwrap();
     assert_eq!(last_levels(), [1, 0]);
-    shared.tree.compact(1, 1).unwrap();
+    shared.tree.compact(1, 1, 1).unwrap();
     assert_eq!(last_levels(), [0, 1]);
     assert_eq!(
         shared

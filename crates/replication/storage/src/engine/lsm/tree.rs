@@ -18,6 +18,7 @@ mod reader;
 mod rows;
 mod run;
 mod sample;
+mod threads;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -45,6 +46,7 @@ use self::reader::Reader;
 use self::run::Run;
 pub(super) use self::run::RunCursor;
 pub(super) use self::sample::Sample;
+use self::threads::Choices;
 use super::locks::{locked, read};
 use super::merge::{Cursor, Merge, ScanPlan};
 use super::pace::Pace;
@@ -206,6 +208,7 @@ pub(super) struct Tree {
     watcher: TableWatcher,
     pub(super) compactions: Arc<Pace>,
     pub(super) flushes: Pace,
+    choices: Arc<Choices>,
     seqno: SequenceNumberCounter,
     visible: SequenceNumberCounter,
     /// Held while a run is written, so that runs are numbered in the order in which they are added.
@@ -229,6 +232,7 @@ impl Tree {
         let hooks = Arc::new(HookFactory {
             space: Arc::clone(space),
             pace: Arc::new(Pace::of_compactions()),
+            choices: Arc::default(),
             watcher: OnceLock::new(),
         });
         let open_files = Arc::new(DescriptorTable::new(options.open_files.max(10)));
@@ -267,6 +271,7 @@ impl Tree {
             watcher: watcher.clone(),
             compactions: Arc::clone(&hooks.pace),
             flushes: Pace::of_flushes(),
+            choices: Arc::clone(&hooks.choices),
             seqno,
             visible,
             writing: Mutex::default(),
@@ -332,14 +337,54 @@ impl Tree {
 
     /// Writes changes, in ascending key order, as a new run in level 0. Atomic, and durable on return.
     pub(super) fn write(&self, changes: impl Iterator<Item = Item>) -> Result<Step, EngineError> {
-        const ACTION: &str = "flush";
         let mut changes = changes.peekable();
         if changes.peek().is_none() {
             return Ok(Step::Nothing);
         }
+        self.add_run(|seqno| vec![self.write_tables(seqno, changes)])
+    }
+
+    /// Like [`Tree::write`], with a thread for each part. The keys must ascend from each part to the next.
+    pub(super) fn write_in_parts<'p, Part: Sync, Changes: Iterator<Item = Item>>(
+        &self,
+        parts: &'p [Part],
+        changes: impl Fn(&'p Part) -> Changes + Sync,
+    ) -> Result<Step, EngineError> {
+        self.add_run(|seqno| threads::map(parts, |part| self.write_tables(seqno, changes(part))))
+    }
+
+    /// Adds the tables that `write` makes with the given sequence number to level 0: all of them, or none.
+    fn add_run(
+        &self,
+        write: impl FnOnce(u64) -> Vec<Result<Vec<Table>, Error>>,
+    ) -> Result<Step, EngineError> {
+        const ACTION: &str = "flush";
         let _writing = locked(&self.writing);
         let seqno = self.seqno.next();
         let writeback = self.watcher.write_back();
+        let (mut tables, mut results) = (Vec::new(), Vec::new());
+        for part in write(seqno) {
+            results.push(part.map(|written| tables.extend(written)));
+        }
+        drop(writeback);
+        if let Some(step) = self.step_after_failure(ACTION, results)? {
+            // An open file would keep its space after it is removed.
+            let ids = tables.iter().map(|table| (self.tree().id(), table.id()).into());
+            ids.for_each(|id| self.open_files.remove_for_table(&id));
+            return Ok(step);
+        }
+        if tables.is_empty() {
+            return Ok(Step::Nothing);
+        }
+        let registered = self
+            .tree()
+            .register_tables(&tables, None, None, &[], self.visible.get());
+        registered.map_err(|error| failed(ACTION, &self.path, error))?;
+        Ok(Step::Done)
+    }
+
+    /// Writes and syncs tables, which are not part of the tree yet.
+    fn write_tables(&self, seqno: u64, changes: impl Iterator<Item = Item>) -> Result<Vec<Table>, Error> {
         let mut bytes = 0;
         let items = changes.map(|Item(mut item)| {
             let before = bytes;
@@ -358,39 +403,22 @@ impl Tree {
             item.key.seqno = seqno;
             Ok(item)
         });
-        let tables = match self.tree().flush_to_tables(items) {
-            Ok(Some((tables, _))) => tables,
-            Ok(None) => Vec::new(),
-            Err(_) if self.space.is_closing() => return Ok(Step::Nothing),
-            Err(error) if is_full(&error) => {
-                self.has_leftovers.store(true, Ordering::Release);
-                return Ok(Step::NoSpace);
-            }
-            Err(error) => return Err(failed(ACTION, &self.path, error)),
-        };
-        drop(writeback);
-        self.check_device(ACTION)?;
-        if tables.is_empty() {
-            return Ok(Step::Nothing);
-        }
-        let registered = self
-            .tree()
-            .register_tables(&tables, None, None, &[], self.visible.get());
-        registered.map_err(|error| failed(ACTION, &self.path, error))?;
-        Ok(Step::Done)
+        let written = self.tree().flush_to_tables(items)?;
+        Ok(written.map(|(tables, _)| tables).unwrap_or_default())
     }
 
-    /// Runs one leveled compaction or trivial move, if level 0 has `runs` runs or a lower level exceeds its target
-    /// size. The targets follow from both arguments; with 0 runs, every level but the last must be empty.
-    pub(super) fn compact(&self, runs: u8, table_bytes: u64) -> Result<Step, EngineError> {
+    /// Runs up to `count` leveled compactions at once, if level 0 has `runs` runs or a lower level exceeds its target
+    /// size. The targets follow from `runs` and `table_bytes`; with 0 runs, every level but the last must be empty.
+    pub(super) fn compact(&self, count: usize, runs: u8, table_bytes: u64) -> Result<Step, EngineError> {
         let strategy = Leveled::default().with_l0_threshold(runs);
         let strategy = Arc::new(strategy.with_table_target_size(table_bytes));
-        self.changing(|| self.tree().compact(strategy, self.visible.get()))
+        let compact = || self.tree().compact(strategy.clone(), self.visible.get());
+        self.changing(|| self.choices.run(count, compact))
     }
 
     /// A full compaction: rewrites all live data and drops the rest.
     pub(super) fn compact_all(&self, table_bytes: u64) -> Result<Step, EngineError> {
-        self.changing(|| self.tree().major_compact(table_bytes, self.visible.get()))
+        self.changing(|| vec![self.tree().major_compact(table_bytes, self.visible.get())])
     }
 
     /// Deletes the tables that are entirely in a range.
@@ -402,30 +430,39 @@ impl Tree {
         if !ranges.any(|keys| has(keys.min()) && has(keys.max())) {
             return Ok(Step::Nothing);
         }
-        self.changing(|| self.tree().drop_range::<&[u8], _>(range))
+        self.changing(|| vec![self.tree().drop_range::<&[u8], _>(range)])
     }
 
     /// Runs an operation that replaces tables, and classifies its outcome. Only the compaction thread calls this.
-    fn changing(&self, change: impl FnOnce() -> Result<(), Error>) -> Result<Step, EngineError> {
+    fn changing(&self, change: impl FnOnce() -> Vec<Result<(), Error>>) -> Result<Step, EngineError> {
         self.begin_to_compress();
         let before = self.tree().current_version().id();
-        let changed = change();
-        self.check_device("compaction")?;
-        match changed {
-            Ok(()) if self.tree().current_version().id() == before => Ok(Step::Nothing),
-            Ok(()) => Ok(Step::Done),
-            Err(_) if self.space.is_closing() => Ok(Step::Nothing),
-            Err(error) if is_full(&error) => {
-                self.has_leftovers.store(true, Ordering::Release);
-                Ok(Step::NoSpace)
-            }
-            Err(error) => Err(failed("compaction", &self.path, error)),
-        }
+        Ok(match self.step_after_failure("compaction", change())? {
+            Some(step) => step,
+            None if self.tree().current_version().id() == before => Step::Nothing,
+            None => Step::Done,
+        })
     }
 
-    fn check_device(&self, action: &'static str) -> Result<(), EngineError> {
-        let failure = self.watcher.failure.get();
-        failure.map_or(Ok(()), |error| Err(failed(action, &self.path, error)))
+    /// Classifies the results of the threads of a flush or compaction. `None` if all have succeeded.
+    fn step_after_failure(
+        &self,
+        action: &'static str,
+        results: Vec<Result<(), Error>>,
+    ) -> Result<Option<Step>, EngineError> {
+        if let Some(error) = self.watcher.failure.get() {
+            return Err(failed(action, &self.path, error));
+        }
+        // A full disk must not hide another error.
+        match results.into_iter().filter_map(Result::err).min_by_key(is_full) {
+            None => Ok(None),
+            Some(_) if self.space.is_closing() => Ok(Some(Step::Nothing)),
+            Some(error) if is_full(&error) => {
+                self.has_leftovers.store(true, Ordering::Release);
+                Ok(Some(Step::NoSpace))
+            }
+            Some(error) => Err(failed(action, &self.path, error)),
+        }
     }
 
     /// Removes the files of aborted flushes and compactions. Only for the compaction thread. `held` are all versions in
@@ -525,11 +562,12 @@ pub(super) fn failed(action: &'static str, path: &Path, error: impl std::fmt::Di
     EngineError::new(action, format!("{}: {error}", path.display()))
 }
 
-/// A compaction filter that keeps every item. It serves as a hook to pace a compaction, and to abort it when disk space
-/// runs low or the engine is closing.
+/// A compaction filter that keeps every item. It serves as a hook to pace a compaction, to coordinate it with others,
+/// and to abort it when disk space runs low or the engine is closing.
 struct HookFactory {
     space: Arc<DiskSpace>,
     pace: Arc<Pace>,
+    choices: Arc<Choices>,
     /// Set once the tree is open.
     watcher: OnceLock<TableWatcher>,
 }
@@ -537,6 +575,7 @@ struct HookFactory {
 struct CompactionHook {
     space: Arc<DiskSpace>,
     pace: Arc<Pace>,
+    choices: Arc<Choices>,
     watcher: TableWatcher,
     _writeback: Writeback,
     bytes: usize,
@@ -549,7 +588,9 @@ impl Factory for HookFactory {
 
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
         let watcher = self.watcher.get().expect("only an open tree merges");
+        self.choices.merge_chosen();
         Box::new(CompactionHook {
+            choices: Arc::clone(&self.choices),
             space: Arc::clone(&self.space),
             pace: Arc::clone(&self.pace),
             watcher: watcher.clone(),
@@ -577,5 +618,9 @@ impl CompactionFilter for CompactionHook {
             }
         }
         Ok(Verdict::Keep)
+    }
+
+    fn finish(self: Box<Self>) {
+        self.choices.await_all();
     }
 }
