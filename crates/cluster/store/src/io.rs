@@ -136,8 +136,9 @@ pub enum Input {
     },
     /// A client of this node sets which keyspace notifications the cluster publishes.
     KeyEvents(KeyEvents),
-    /// Whether any client of this worker tracks keys now. While one does, [`Effects::notices`] tells of all changes.
-    Tracking(bool),
+    /// The prefixes of the keys that clients of this worker track now. [`Effects::notices`] tells of all changes of such
+    /// keys, and perhaps of others. Each probe carries the prefixes, so they must be few.
+    Tracking(Vec<bytes::Bytes>),
     /// Asks for a barrier. The outcome is Ok once all workers of the connected stores know of the subscriptions,
     /// notifications and tracking reported so far, or have been silent for too long (E4).
     Confirm(RequestId),

@@ -113,7 +113,8 @@ pub use peer::{
 pub use placement::{Config, Delta, GroupId, Groups, MoveRow, Place, PlacementCommand, PlannedMove};
 pub use probes::{ChangedKeys, Echo, EntryMark, Probe, ShardProgress};
 pub use pubsub::{
-    KeyEventsSetting, PubSubMessage, Publication, Published, Receipt, ReceiptRequest, Topic, TopicKind,
+    KeyEventsSetting, PubSubMessage, Publication, Published, Receipt, ReceiptRequest, SkippedEntries, Topic,
+    TopicKind,
 };
 pub use query::{Query, Rest, ScanIn, ScanPosition, Tally, Wait};
 pub use quorate_request::{COORDINATOR_SLOT, KeySpace, OnDemand, Unsplittable, UnsplittableSet};

@@ -1,9 +1,8 @@
 //! Publish/subscribe across the cluster (rules E).
 //!
-//! Messages and keyspace events are side effects of applying a log entry. The shard's leader then sends them to all
-//! stores, which deliver them to their subscribers. The leader withholds the write's answer until every store with a
-//! matching subscriber has sent a [`Receipt`], so subscribers see messages in the order in which the writes took
-//! effect.
+//! Messages and keyspace events are side effects of applying a log entry. The shard's leader then sends them to the
+//! stores with matching subscribers. It withholds the write's answer until each of these has sent a [`Receipt`], so
+//! subscribers see messages in the order in which the writes took effect.
 //!
 //! Codes such as E8 name rules in `docs/internals/rules.md`.
 
@@ -103,6 +102,17 @@ wire! {
         pub publications: Vec<Publication>,
     }
 
+    /// Consecutive publishing entries of a shard that were not sent to a receiver, because it had no subscriber for them.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct SkippedEntries {
+        /// The shard.
+        pub shard: ShardId,
+        /// The last publishing entry before them.
+        pub after: (Term, Index),
+        /// The last of them.
+        pub through: (Term, Index),
+    }
+
     /// The command with which a subscription was made.
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
     pub enum TopicKind {
@@ -191,6 +201,23 @@ wire! {
         /// Replaces `Echo`, and grants a delivery lease: the sender's leaders will wait for the asking store's receipts
         /// for at least an election timeout (E10).
         EchoWithLease(Echo) = 183,
+        /// The sender has reported all its subscribers on this connection. From now on it needs only the entries that
+        /// match them (E13).
+        SubscribersListed = 242,
+        /// Takes the place of entries in their shards' chains, so that the receiver sees no gap (E13).
+        Skipped {
+            /// The worker that has left the entries out.
+            worker: u8,
+            /// At most one item for each shard.
+            entries: Vec<SkippedEntries>,
+        } = 243,
+        /// Replaces `Probe` for a worker whose tracking clients only want the keys with certain prefixes (E6).
+        ProbeWithPrefixes {
+            /// The probe, which asks for changed keys.
+            probe: Probe,
+            /// The prefixes.
+            prefixes: Vec<Bytes>,
+        } = 244,
     }
 }
 

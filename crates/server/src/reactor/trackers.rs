@@ -3,8 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 
+use bytes::Bytes;
+
 /// The most pairs of a key and a connection that has read it.
 const READS_MAX: usize = 250_000;
+/// With more prefixes than this, or more bytes of them, the worker asks the cluster for all changed keys.
+const PREFIXES_MAX: usize = 64;
+const PREFIX_BYTES_MAX: usize = 4 << 10;
 
 /// Keys are stored as hashes, so long names cost no more. The hash is keyed, so clients cannot provoke collisions.
 ///
@@ -14,8 +19,10 @@ pub(super) struct Trackers {
     /// The keys that each connection has read. Every tracking connection has an entry.
     reads: BTreeMap<u32, BTreeSet<u64>>,
     readers: BTreeSet<(u64, u32)>,
-    /// The connections in BCAST mode, which are offered all changed keys.
-    broadcast: BTreeSet<u32>,
+    /// The connections in BCAST mode, with their prefixes. They are offered all changed keys that the worker hears of.
+    broadcast: BTreeMap<u32, Vec<Bytes>>,
+    /// How many of these connections have each prefix.
+    prefixes: BTreeMap<Bytes, usize>,
     hasher: RandomState,
 }
 
@@ -29,22 +36,45 @@ impl Trackers {
     }
 
     pub(super) fn broadcast(&self) -> Vec<u32> {
-        self.broadcast.iter().copied().collect()
+        self.broadcast.keys().copied().collect()
     }
 
-    pub(super) fn add(&mut self, connection: u32, wants_all: bool) {
-        self.reads.entry(connection).or_default();
-        if wants_all {
-            self.broadcast.insert(connection);
+    /// Prefixes that cover the keys of all connections. One that is not in BCAST mode may read any key.
+    pub(super) fn prefixes(&self) -> Vec<Bytes> {
+        let are_few = self.prefixes.len() <= PREFIXES_MAX
+            && self.prefixes.keys().map(Bytes::len).sum::<usize>() <= PREFIX_BYTES_MAX;
+        if are_few && self.broadcast.len() == self.reads.len() {
+            self.prefixes.keys().cloned().collect()
         } else {
-            self.broadcast.remove(&connection);
+            vec![Bytes::new()]
+        }
+    }
+
+    /// Adds a connection, or changes its mode. With `prefixes` that is BCAST.
+    pub(super) fn add(&mut self, connection: u32, prefixes: Vec<Bytes>) {
+        self.reads.entry(connection).or_default();
+        self.end_broadcast(connection);
+        for prefix in &prefixes {
+            *self.prefixes.entry(prefix.clone()).or_default() += 1;
+        }
+        if !prefixes.is_empty() {
+            self.broadcast.insert(connection, prefixes);
+        }
+    }
+
+    fn end_broadcast(&mut self, connection: u32) {
+        for prefix in self.broadcast.remove(&connection).unwrap_or_default() {
+            match self.prefixes.get_mut(&prefix) {
+                Some(count @ 2..) => *count -= 1,
+                _ => _ = self.prefixes.remove(&prefix),
+            }
         }
     }
 
     pub(super) fn remove(&mut self, connection: u32) {
         self.forget_reads(connection);
         self.reads.remove(&connection);
-        self.broadcast.remove(&connection);
+        self.end_broadcast(connection);
     }
 
     /// Records a read. If the table is then full, forgets the reads of the connection that has the most, and returns
@@ -93,5 +123,28 @@ impl Trackers {
         {
             self.readers.remove(&(hash, connection));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_prefixes_cover_what_any_connection_may_need() {
+        let mut trackers = Trackers::default();
+        trackers.add(1, vec!["a".into(), "b".into()]);
+        trackers.add(2, vec!["b".into()]);
+        assert_eq!(trackers.prefixes(), ["a", "b"]);
+        let many = (0..=PREFIXES_MAX).map(|n| format!("{n}:").into()).collect();
+        for prefixes in [Vec::new(), many, vec!["x".repeat(PREFIX_BYTES_MAX).into()]] {
+            trackers.add(3, prefixes);
+            assert_eq!(trackers.prefixes(), [""]);
+        }
+        trackers.remove(3);
+        trackers.remove(1);
+        assert_eq!(trackers.prefixes(), ["b"]);
+        trackers.remove(2);
+        assert!(trackers.prefixes().is_empty());
     }
 }

@@ -13,9 +13,10 @@ impl Reactor {
             TrackingPendingAction::Find { id, client } => {
                 self.on_worker(0, move |first| first.find_target(id, client))
             }
-            TrackingPendingAction::Begin { id, wants_all } => {
-                self.trackers.add(ClientSession::connection_of(id), wants_all);
-                self.store.handle(self.times, Input::Tracking(true))?;
+            TrackingPendingAction::Begin { id, prefixes } => {
+                self.trackers.add(ClientSession::connection_of(id), prefixes);
+                self.store
+                    .handle(self.times, Input::Tracking(self.trackers.prefixes()))?;
                 self.confirm(id)
             }
             TrackingPendingAction::Read { connection, keys } => {
@@ -91,8 +92,9 @@ impl Reactor {
 
     fn end_tracking(&mut self, connection: u32) -> Result<(), RunError> {
         self.trackers.remove(connection);
-        let is_on = self.trackers.len() > 0;
-        Ok(self.store.handle(self.times, Input::Tracking(is_on))?)
+        Ok(self
+            .store
+            .handle(self.times, Input::Tracking(self.trackers.prefixes()))?)
     }
 
     fn invalidate(&mut self, connection: u32, keys: Option<&[Bytes]>) {

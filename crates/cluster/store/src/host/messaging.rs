@@ -54,9 +54,9 @@ impl WorkerIo for Host {
         }
     }
 
-    fn pass_to_workers(&mut self, message: PeerMessage) {
+    fn pass_to_worker(&mut self, worker: u8, message: PeerMessage) {
         let from = self.id();
-        self.team.tell_all(Note::Peer { from, message });
+        self.team.tell(worker.into(), Note::Peer { from, message });
     }
 
     fn tell_subscribers(&mut self, topic: Topic, before: u32, now: u32) {

@@ -27,8 +27,8 @@ pub(crate) trait WorkerIo {
     fn peers(&self) -> Vec<StoreId>;
     /// Sends a message, if the store is connected and knows the feature.
     fn send_if_known(&mut self, to: StoreId, feature: Feature, message: PeerMessage);
-    /// Passes a message to the other workers, as if another store had sent it.
-    fn pass_to_workers(&mut self, message: PeerMessage);
+    /// Passes a message to another worker, as if another store had sent it.
+    fn pass_to_worker(&mut self, worker: u8, message: PeerMessage);
     /// Tells the other workers that a topic has gone from `before` to `now` subscribers at this one.
     fn tell_subscribers(&mut self, topic: Topic, before: u32, now: u32);
     /// Gives the driver (the server or the simulator) messages for its clients.

@@ -180,8 +180,8 @@ impl Store {
             Input::Subscribers { topic, count } => self.with_pubsub(times, |pubsub, host, here| {
                 pubsub.subscribed(host, here, topic, count)
             }),
-            Input::Tracking(is_on) => self.with_pubsub(times, |pubsub, host, here| {
-                pubsub.listening.track(host, here, is_on)
+            Input::Tracking(prefixes) => self.with_pubsub(times, |pubsub, host, here| {
+                pubsub.listening.track(host, here, prefixes)
             }),
             Input::Confirm(id) => self.with_pubsub(times, |pubsub, host, here| {
                 pubsub.listening.confirm(host, here, id)

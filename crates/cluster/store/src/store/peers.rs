@@ -144,11 +144,22 @@ impl Store {
         times: Times,
         from: StoreId,
         message: PeerMessage,
-        note: impl FnOnce(PeerMessage) -> Note,
+        note: impl Fn(PeerMessage) -> Note,
     ) -> Result<(), StoreError> {
         let host = &mut self.host;
         if host.worker().has_other_workers() {
-            match host.worker().addressee(&message) {
+            let addressee = host.worker().addressee(&message);
+            if let PeerMessage::PubSub(inner) = &message {
+                for worker in self.services.pubsub.workers_for(host, inner, addressee) {
+                    host.team.tell(worker.into(), note(message.clone()));
+                }
+                if addressee.is_some_and(|worker| worker != host.worker().number) {
+                    host.counters.messages_handed_on += 1;
+                    return Ok(());
+                }
+                return self.take_message(times, from, message);
+            }
+            match addressee {
                 Some(worker) if worker == host.worker().number => {}
                 Some(worker) => {
                     host.counters.messages_handed_on += 1;

@@ -107,7 +107,9 @@ impl Store {
             }
             Note::Reply(id, outcome) => host.out.replies.push((id, outcome)),
             Note::Subscribers { topic, before, now } => {
-                self.services.pubsub.count_changed(host, topic, before, now)
+                self.services
+                    .pubsub
+                    .count_changed(host, message.from as u8, topic, before, now)
             }
         }
         self.run_queues(times)

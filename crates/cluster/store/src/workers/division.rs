@@ -41,7 +41,10 @@ pub(crate) fn is_relayed(message: &PeerMessage) -> bool {
             matches!(&response.outcome, Outcome::Done(answer) if answer.bytes() >= BULK_ANSWER_BYTES_MIN)
         }
         // A probe must not overtake the first worker's messages about subscribers and settings (E4).
-        PeerMessage::PubSub(message) => matches!(**message, PubSubMessage::Probe(_)),
+        PeerMessage::PubSub(message) => matches!(
+            **message,
+            PubSubMessage::Probe(_) | PubSubMessage::ProbeWithPrefixes { .. }
+        ),
         _ => false,
     }
 }

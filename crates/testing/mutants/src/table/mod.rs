@@ -11,6 +11,7 @@ mod clients;
 mod consensus;
 mod coordinators;
 mod counts;
+mod directed;
 mod fast_path;
 mod fields;
 mod followers;

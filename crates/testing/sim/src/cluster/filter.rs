@@ -62,7 +62,10 @@ impl Passing<'_> {
                 | PubSubMessage::Ordered { published, .. } => Some(published.shard),
                 PubSubMessage::Handover(progress) => Some(progress.shard),
                 PubSubMessage::Subscribers { .. }
+                | PubSubMessage::SubscribersListed
+                | PubSubMessage::Skipped { .. }
                 | PubSubMessage::Probe(_)
+                | PubSubMessage::ProbeWithPrefixes { .. }
                 | PubSubMessage::Echo(_)
                 | PubSubMessage::EchoWithLease(_)
                 | PubSubMessage::ReceiptRequest(_)

@@ -79,7 +79,11 @@ pub(crate) fn kind(message: &PeerMessage) -> u64 {
             }
             PubSubMessage::Subscribers { count, .. } => 27 << 59 ^ u64::from(*count),
             PubSubMessage::KeyEvents(setting) => 25 << 59 ^ setting.set_ms,
-            PubSubMessage::Probe(probe) => 23 << 59 ^ probe.sent_us,
+            PubSubMessage::SubscribersListed => 11 << 59,
+            PubSubMessage::Skipped { entries, .. } => 9 << 59 ^ entries.len() as u64,
+            PubSubMessage::Probe(probe) | PubSubMessage::ProbeWithPrefixes { probe, .. } => {
+                23 << 59 ^ probe.sent_us
+            }
             PubSubMessage::Echo(echo) | PubSubMessage::EchoWithLease(echo) => 21 << 59 ^ echo.probe.sent_us,
             PubSubMessage::ReceiptRequest(request) => 15 << 59 ^ request.sent_us,
             PubSubMessage::Receipt(receipt) => 13 << 59 ^ receipt.sent_us,

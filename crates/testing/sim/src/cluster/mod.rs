@@ -69,7 +69,7 @@ pub(crate) use sim::Sim;
 pub(crate) use translation::{has_same_commands, is_logged_whole};
 pub use turn::Connection;
 use turn::Stop;
-pub(crate) use turn::Turn;
+pub(crate) use turn::{QUIET_CHANNEL, Turn};
 
 /// How many times a removed store starts and is told of its removal before it stays down.
 const REMOVED_STARTS_MAX: u64 = 2;

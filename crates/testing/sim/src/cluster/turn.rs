@@ -118,8 +118,12 @@ pub(crate) struct Turn {
     pub(crate) jobs: Vec<(usize, u64)>,
     pub(crate) published: Vec<Published>,
     pub(crate) notices: Vec<Notice>,
-    /// The subscriber counts that the process was given, for any topic.
+    /// The subscriber counts that the process was given, for any topic but [`QUIET_CHANNEL`].
     pub(crate) subscribers: Vec<u32>,
+    /// The last request to confirm them.
+    pub(crate) confirm: Option<RequestId>,
+    /// What peers have reported about their subscribers.
+    pub(crate) peers_subscribers: Vec<(StoreId, quorate_proto::PubSubMessage)>,
     /// The operations sent to the log, for the oracles.
     pub(crate) log: Vec<LogOp>,
     /// Entries that were applied.
@@ -135,3 +139,6 @@ pub(crate) struct Turn {
     /// Why the process stopped, if it did.
     pub(crate) stop: Option<Stop>,
 }
+
+/// A channel on which nothing is published. Its subscriber makes a node listen while it wants none of the messages.
+pub(crate) const QUIET_CHANNEL: &str = "quiet";

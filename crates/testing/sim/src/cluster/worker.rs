@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 
 use quorate_member::{Durable, LogQueue};
 use quorate_proto::{Answer, ForwardBody, Query};
+use quorate_proto::{PeerMessage, PubSubMessage};
 use quorate_raft::Entry;
 use quorate_storage::ShardId;
 use quorate_storage::disk::{PrefixedDisk, SimDisk};
@@ -26,6 +27,7 @@ use super::jobs::Jobs;
 use super::meter::Meter;
 use super::scripts::Rounds;
 use super::sessions::{Driver, Sessions};
+use super::turn::QUIET_CHANNEL;
 use super::turn::{Connection, Stop, Turn};
 use crate::counts::Coverage;
 use crate::violation::Violation;
@@ -202,7 +204,20 @@ impl Worker {
                         request.timeout_ms,
                     );
                 }
-                Input::Subscribers { count, .. } => turn.subscribers.push(count),
+                Input::Subscribers { ref topic, count } if topic.name != QUIET_CHANNEL => {
+                    turn.subscribers.push(count)
+                }
+                Input::Confirm(id) => turn.confirm = Some(id),
+                Input::Peer {
+                    from,
+                    message: PeerMessage::PubSub(ref message),
+                } if matches!(
+                    **message,
+                    PubSubMessage::Subscribers { .. } | PubSubMessage::SubscribersListed
+                ) =>
+                {
+                    turn.peers_subscribers.push((from, (**message).clone()));
+                }
                 _ => {}
             }
             match input {
@@ -294,7 +309,7 @@ impl Worker {
         }
         turn.sends.append(&mut effects.sends);
         turn.notices.append(&mut effects.notices);
-        // All workers get the messages. The node's subscribers are clients of the last.
+        // Other workers may get the messages too. The node's subscribers are clients of the last.
         let published = effects.published.drain(..);
         turn.published
             .extend(published.filter(|_| worker.number + 1 == worker.count));

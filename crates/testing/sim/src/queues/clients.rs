@@ -10,11 +10,13 @@ use quorate_store::{ClientOutcome, Input, Refusal};
 
 use super::jobs::{self, CHANNEL, JobGenerator, KeyGroup, Part, Source, Step};
 use super::model::flatten_reply;
-use super::sent::{Commands, FIRST, SentCommands};
+use super::sent::{Commands, FIRST, FIRST_CONFIRM, SentCommands};
+use crate::cluster::QUIET_CHANNEL;
 use crate::cluster::{Cluster, Event, QueueStep, Ticket, WALL_START_MS};
 use crate::plan::QueuePlan;
 use crate::rng::{Rng, mix};
 use crate::violation::Violation;
+use quorate_store::RequestId;
 
 /// A database that the key-value workload does not use, since it flushes and swaps 1 and 2.
 const DATABASE: u8 = 3;
@@ -74,11 +76,21 @@ pub(super) fn has_queues(cluster: &Cluster, node: usize) -> bool {
 
 /// Sets the number of a node's subscribers to the channel, and enables notifications for expired keys.
 pub(super) fn subscribe(cluster: &mut Cluster, node: usize, count: u32) {
-    let topic = Topic {
-        kind: TopicKind::Channel,
-        name: CHANNEL.into(),
-    };
-    cluster.input(node, Input::Subscribers { topic, count });
+    for (kind, name, count) in [
+        (TopicKind::Channel, QUIET_CHANNEL, node as u32 % 2),
+        (TopicKind::Channel, CHANNEL, count),
+        (TopicKind::Pattern, "__keyevent@*", count),
+    ] {
+        let topic = Topic {
+            kind,
+            name: name.into(),
+        };
+        cluster.input(node, Input::Subscribers { topic, count });
+    }
+    cluster.input(
+        node,
+        Input::Confirm(RequestId(FIRST_CONFIRM + cluster.sim.now_us)),
+    );
     let events = KeyEvents::parse(b"Ex").expect("valid letters");
     cluster.input(node, Input::KeyEvents(events));
 }

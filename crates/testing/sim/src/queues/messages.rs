@@ -1,6 +1,6 @@
 //! The checker for pub/sub (rules E). It compares what leaders send and what nodes deliver with the Raft logs: only
-//! committed messages are delivered, at most once and in the order of their commands, and a leader sends every message
-//! that it retains to every connected store.
+//! committed messages are delivered, at most once and in the order of their commands, a confirmed subscriber misses none
+//! unless it is disconnected, and a leader sends every message that it retains to every connected store that may want it.
 //!
 //! Codes such as E1 name rules in `docs/internals/rules.md`.
 
@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use quorate_proto::{Feature, PeerMessage, PubSubMessage, Publication, Published};
 use quorate_raft::{Index, Payload, Role, Term};
 use quorate_storage::{ShardId, StoreId};
-use quorate_store::Notice;
+use quorate_store::{Notice, RequestId};
 
 use super::jobs::{CHANNEL, lease_of};
 use crate::cluster::{Node, Turn};
@@ -18,6 +18,7 @@ use crate::violation::Violation;
 const COMMITTED: &str = "only what is committed is delivered";
 const ONCE: &str = "messages are delivered once and in order";
 const IN_ORDER: &str = "a subscriber gets messages in the order of their commands";
+const NO_HOLES: &str = "a confirmed subscriber misses no message unless it is disconnected";
 
 /// The minimum time for which a replica retains messages.
 const KEPT_US: u64 = 9_000_000;
@@ -37,6 +38,27 @@ struct Process {
     kept: VecDeque<(u64, Position)>,
     /// For each connected store, the entries of `kept` that were not yet sent on this connection.
     owed: BTreeMap<StoreId, BTreeSet<Position>>,
+    wishes: BTreeMap<StoreId, Wish>,
+    /// The last request to confirm the subscription.
+    confirm: Option<RequestId>,
+    /// The index in [`Messages::confirmed`], while the subscription is confirmed.
+    confirmed: Option<usize>,
+}
+
+/// What a store has said on its present connection about its subscribers of the clients' channel.
+#[derive(Default)]
+struct Wish {
+    is_listed: bool,
+    has_subscribers: bool,
+    /// Whether it has wanted no messages at some moment since the last check.
+    has_declined: bool,
+}
+
+/// A subscriber's connection, from the confirmation of its subscription on.
+struct Confirmed {
+    node: usize,
+    since_us: u64,
+    got: BTreeSet<Position>,
 }
 
 #[derive(Default)]
@@ -50,6 +72,7 @@ pub(crate) struct Messages {
     unsent: BTreeMap<Position, (usize, StoreId, u64)>,
     /// Every connection of a subscriber: its node, and what it received.
     subscriptions: Vec<(usize, Vec<Publication>)>,
+    confirmed: Vec<Confirmed>,
     /// The last time at which some leader did not yet have the cluster version that guarantees message order.
     unordered_us: u64,
     pub(super) late: u64,
@@ -93,6 +116,25 @@ pub(super) fn expired(publications: &[Publication]) -> impl Iterator<Item = u64>
         Publication::KeyEvent { event, key, .. } if event == "expired" => lease_of(key),
         _ => None,
     })
+}
+
+/// Takes what peers have reported in a turn. If a connection has changed in it, a report may be of the old one.
+fn note_wishes(wishes: &mut BTreeMap<StoreId, Wish>, turn: &Turn) {
+    for (store, _) in &turn.peers {
+        let wish = wishes.entry(*store).or_default();
+        (wish.is_listed, wish.has_subscribers) = (false, false);
+    }
+    for (store, message) in &turn.peers_subscribers {
+        let wish = wishes.entry(*store).or_default();
+        match message {
+            PubSubMessage::SubscribersListed => wish.is_listed = true,
+            PubSubMessage::Subscribers { topic, count } if topic.name == CHANNEL => {
+                wish.has_subscribers = *count > 0 && turn.peers.iter().all(|(peer, _)| peer != store);
+            }
+            _ => {}
+        }
+        wish.has_declined |= wish.is_listed && !wish.has_subscribers;
+    }
 }
 
 impl Messages {
@@ -145,6 +187,32 @@ impl Messages {
                 self.subscriptions.push((at, Vec::new()));
             }
             None => {}
+        }
+        self.follow_confirmation(now_us, at, turn);
+    }
+
+    /// Records what a node's subscriber gets while its subscription is confirmed.
+    fn follow_confirmation(&mut self, now_us: u64, node: usize, turn: &Turn) {
+        let process = self.processes.entry(node).or_default();
+        if turn.subscribers.contains(&0) {
+            (process.confirm, process.confirmed) = (None, None);
+        }
+        process.confirm = turn.confirm.or(process.confirm);
+        let is_answered = turn.replies.iter().any(|(id, _)| Some(*id) == process.confirm);
+        match process.confirmed {
+            Some(nth) if !turn.notices.contains(&Notice::MessagesLost) => {
+                let got = turn.published.iter().map(|entry| (entry.shard, entry.index));
+                self.confirmed[nth].got.extend(got);
+            }
+            None if !is_answered || process.subscription.is_none() => {}
+            _ => {
+                process.confirmed = Some(self.confirmed.len());
+                self.confirmed.push(Confirmed {
+                    node,
+                    since_us: now_us,
+                    got: BTreeSet::new(),
+                });
+            }
         }
     }
 
@@ -199,7 +267,10 @@ impl Messages {
 
     /// Notes the retained messages that a leader has not sent on all its connections by the end of a turn (E1, E2).
     pub(super) fn turned(&mut self, now_us: u64, at: usize, node: &Node, turn: &Turn) {
-        let Process { kept, owed, .. } = self.processes.entry(at).or_default();
+        let Process {
+            kept, owed, wishes, ..
+        } = self.processes.entry(at).or_default();
+        note_wishes(wishes, turn);
         while let Some(&(applied_us, old)) = kept.front()
             && applied_us + KEPT_US < turn.mono_us
         {
@@ -237,12 +308,38 @@ impl Messages {
         let led = node.status.iter().filter(|replica| replica.role == Role::Leader);
         for shard in led.map(|replica| replica.shard) {
             for (to, owed) in owed.iter_mut() {
+                let has_declined = wishes.get(to).is_some_and(|wish| wish.has_declined);
                 while let Some(&entry) = owed.range((shard, Index(0))..=(shard, Index(u64::MAX))).next() {
                     owed.remove(&entry);
-                    self.unsent.insert(entry, (at, *to, now_us));
+                    if !has_declined {
+                        self.unsent.insert(entry, (at, *to, now_us));
+                    }
                 }
             }
         }
+        for wish in wishes.values_mut() {
+            wish.has_declined = wish.is_listed && !wish.has_subscribers;
+        }
+    }
+
+    /// Checks that no subscriber has got an entry without the earlier ones of its shard since its confirmation (E5, E13).
+    fn check_holes(&self, committed: &Committed) -> Result<(), Violation> {
+        for Confirmed { node, since_us, got } in &self.confirmed {
+            let is_passed = |(shard, index): Position| {
+                got.range((shard, index)..=(shard, Index(u64::MAX)))
+                    .next()
+                    .is_some()
+            };
+            let mut owed = committed
+                .messages
+                .iter()
+                .filter(|(_, (applied_us, _))| applied_us > since_us);
+            if let Some(missed) = owed.find(|(at, _)| !got.contains(at) && is_passed(**at)) {
+                let detail = format!("node {}, confirmed at {since_us} us, lacks {missed:?}", node + 1);
+                return Violation::err(NO_HOLES, detail);
+            }
+        }
+        Ok(())
     }
 
     /// Checks that no message arrives after one whose command was sent after its own was answered, or ran later on the
@@ -296,6 +393,7 @@ impl Messages {
             );
             return Violation::err("a leader sends every message that it keeps", detail);
         }
+        self.check_holes(committed)?;
         self.check_order(&committed.publishers)?;
         Ok((self.delivered.len() as u64, self.expired.len() as u64))
     }
@@ -354,6 +452,29 @@ mod tests {
                 is_right,
                 "{connections:?}"
             );
+        }
+    }
+
+    #[test]
+    fn a_hole_after_the_confirmation_is_seen() {
+        let mut committed = Committed::default();
+        (committed.messages).extend((1..=4).map(|n| ((ShardId(1), Index(n)), (10 * n, vec![n]))));
+        for (got, is_right) in [
+            (&[2, 3][..], true),
+            (&[], true),
+            (&[3, 4], false),
+            (&[2, 4], false),
+        ] {
+            let confirmed = Confirmed {
+                node: 0,
+                since_us: 15,
+                got: got.iter().map(|n| (ShardId(1), Index(*n))).collect(),
+            };
+            let messages = Messages {
+                confirmed: vec![confirmed],
+                ..Messages::default()
+            };
+            assert_eq!(messages.check_holes(&committed).is_ok(), is_right, "{got:?}");
         }
     }
 

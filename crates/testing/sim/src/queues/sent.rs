@@ -13,6 +13,8 @@ use crate::violation::Violation;
 /// The first request id and stream id of this workload. Each workload has its own range of ids, by which answers are
 /// routed back to it.
 pub(crate) const FIRST: u64 = 1 << 61;
+/// The first id of the requests to confirm subscriptions, whose answers the checker of messages looks at.
+pub(super) const FIRST_CONFIRM: u64 = FIRST + (1 << 59);
 
 /// A command or a transaction, as it reaches a node.
 #[derive(Clone, Debug)]
@@ -185,6 +187,9 @@ impl SentCommands {
         id: RequestId,
         outcome: &ClientOutcome,
     ) -> Result<(), Violation> {
+        if id.0 >= FIRST_CONFIRM {
+            return Ok(());
+        }
         let ticket = Ticket((id.0 - FIRST) as usize);
         let sent = self.sent.get_mut(ticket.0);
         let Some(sent) = sent.filter(|sent| sent.node == node && !sent.is_answered) else {

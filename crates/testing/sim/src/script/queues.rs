@@ -73,7 +73,13 @@ impl World {
 
     /// Whether clients of a node track keys.
     pub fn track(&mut self, node: usize, is_on: bool) {
-        self.cluster.input(node, Input::Tracking(is_on));
+        self.track_prefixes(node, if is_on { &[""] } else { &[] });
+    }
+
+    /// Sets the prefixes of the keys that clients of a node track.
+    pub fn track_prefixes(&mut self, node: usize, prefixes: &[&'static str]) {
+        let prefixes = prefixes.iter().map(|prefix| (*prefix).into()).collect();
+        self.cluster.input(node, Input::Tracking(prefixes));
     }
 
     /// Asks a node to confirm earlier calls of `subscribe`, `set_key_events` and `track`. [`World::told`] has the

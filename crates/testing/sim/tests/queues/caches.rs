@@ -15,6 +15,8 @@ scenes! {
     no_cache_stays_stale_while_a_leader_is_silent
     no_cache_stays_stale_after_a_split
     nothing_is_sent_when_nobody_tracks
+    only_keys_with_the_tracked_prefixes_are_sent
+    no_cache_stays_stale_while_a_leader_has_not_heard_of_a_prefix
 }
 
 /// Clients of the second node track keys.
@@ -195,5 +197,43 @@ fn nothing_is_sent_when_nobody_tracks(seed: u64) -> Result<(), Violation> {
     });
     overwrite(&mut scene)?;
     expect_exactly(&mut scene, SECOND, &[])?;
+    scene.end()
+}
+
+/// Clients of the second node track the keys that begin with `{t}a`.
+fn begin_with_prefix(seed: u64) -> Result<Scene, Violation> {
+    let mut scene = Scene::new(seed)?;
+    scene.world.track_prefixes(scene.nodes[1], &["{t}a"]);
+    scene.confirm(scene.nodes[1])?;
+    invalidated(&mut scene);
+    Ok(scene)
+}
+
+fn only_keys_with_the_tracked_prefixes_are_sent(seed: u64) -> Result<(), Violation> {
+    let mut scene = begin_with_prefix(seed)?;
+    let [leader, node, _] = scene.nodes;
+    for line in ["set {t}b 1", "mset {t}a1 1 {t}b 2", "set {t}b 3"] {
+        scene.ask(leader, line, "OK")?;
+    }
+    expect_exactly(&mut scene, SECOND, &["{t}a1"])?;
+    scene.world.track_prefixes(node, &["{t}a", "{t}b"]);
+    scene.confirm(node)?;
+    scene.ask(leader, "mset {t}b 4 {t}c 4", "OK")?;
+    expect_exactly(&mut scene, SECOND, &["{t}b"])?;
+    scene.end()
+}
+
+/// The leader is late for the confirmation, but not for so long that it counts as silent.
+fn no_cache_stays_stale_while_a_leader_has_not_heard_of_a_prefix(seed: u64) -> Result<(), Violation> {
+    let mut scene = begin_with_prefix(seed)?;
+    let [leader, node, _] = scene.nodes;
+    let slow = scene.meddle((node, leader), |_| Verdict::Delay(5 * SOON_US));
+    scene.world.track_prefixes(node, &["{t}a", "{t}c"]);
+    scene.confirm(node)?;
+    overwrite(&mut scene)?;
+    scene.world.unfilter(slow);
+    scene.world.run_for(SECOND)?;
+    let names = invalidated(&mut scene);
+    assert!(names.contains(&"*".into()), "no cache stays stale\n{names:?}");
     scene.end()
 }

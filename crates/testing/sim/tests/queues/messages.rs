@@ -16,6 +16,13 @@ scenes! {
     keys_expire_in_order_after_all_nodes_have_restarted
 }
 
+/// Every node has a subscriber of all channels.
+fn begin(seed: u64) -> Result<Scene, Violation> {
+    let mut scene = Scene::new(seed)?;
+    scene.listen(&scene.nodes.clone(), "*")?;
+    Ok(scene)
+}
+
 /// Asserts which messages and keyspace events these nodes have delivered.
 fn expect_delivered(scene: &Scene, nodes: &[usize], expected: &[&str]) {
     for node in nodes {
@@ -41,9 +48,9 @@ fn expect_delivered(scene: &Scene, nodes: &[usize], expected: &[&str]) {
 }
 
 fn a_message_outlives_a_leader_that_dies_before_it_sends(seed: u64) -> Result<(), Violation> {
-    let mut scene = Scene::new(seed)?;
+    let mut scene = begin(seed)?;
     let [leader, others @ ..] = scene.nodes;
-    scene.ask(leader, "publish news sent", "0")?;
+    scene.ask(leader, "publish news sent", "3")?;
     scene.world.run_for(SOON_US)?;
     scene.world.filter(move |passing| {
         if passing.from == leader && passing.kind() == MessageKind::PubSub {
@@ -53,13 +60,12 @@ fn a_message_outlives_a_leader_that_dies_before_it_sends(seed: u64) -> Result<()
         }
     });
     // The others have applied the first of these, and do not know that the second is committed.
-    scene.ask(leader, "publish news applied", "0")?;
+    scene.send(leader, "publish news applied");
     scene.world.run_for(SOON_US)?;
-    scene.ask(
-        leader,
-        "eval return redis.call('publish', 'news', 'committed')",
-        "0",
-    )?;
+    scene.send(leader, "eval return redis.call('publish', 'news', 'committed')");
+    (scene.world).wait_until("a message is committed", SOON_US, |world| {
+        world.delivered(leader).len() == 3
+    })?;
     expect_delivered(&scene, &others, &["sent"]);
     scene.world.crash(leader);
     scene.world.run_for(ELECTED_US)?;
@@ -77,7 +83,7 @@ fn a_message_outlives_a_leader_that_dies_before_it_sends(seed: u64) -> Result<()
 }
 
 fn a_message_that_is_not_committed_is_never_delivered(seed: u64) -> Result<(), Violation> {
-    let mut scene = Scene::new(seed)?;
+    let mut scene = begin(seed)?;
     let [leader, others @ ..] = scene.nodes;
     let deaf = scene.world.filter(move |passing| {
         let may_pass = passing.from != leader || passing.kind() == MessageKind::PubSub;
@@ -88,19 +94,19 @@ fn a_message_that_is_not_committed_is_never_delivered(seed: u64) -> Result<(), V
     scene.world.send(leader, lost);
     scene.world.run_for(ELECTED_US)?;
     scene.world.unfilter(deaf);
-    scene.ask(others[0], "publish news kept", "0")?;
+    scene.ask(others[0], "publish news kept", "3")?;
     scene.world.run_for(SECOND)?;
     expect_delivered(&scene, &scene.nodes, &["kept"]);
     scene.end()
 }
 
 fn a_store_that_connects_again_gets_what_it_has_missed(seed: u64) -> Result<(), Violation> {
-    let mut scene = Scene::new(seed)?;
+    let mut scene = begin(seed)?;
     let [leader, away, _] = scene.nodes;
-    scene.ask(leader, "publish news before", "0")?;
+    scene.ask(leader, "publish news before", "3")?;
     scene.world.run_for(SOON_US)?;
     scene.world.isolate(away);
-    scene.ask(leader, "publish news meanwhile", "0")?;
+    scene.send(leader, "publish news meanwhile");
     scene.world.run_for(5 * SECOND)?;
     scene.world.rejoin(away);
     scene.world.run_for(SECOND)?;
@@ -109,14 +115,14 @@ fn a_store_that_connects_again_gets_what_it_has_missed(seed: u64) -> Result<(), 
 }
 
 fn a_repeat_publishes_nothing(seed: u64) -> Result<(), Violation> {
-    let mut scene = Scene::new(seed)?;
+    let mut scene = begin(seed)?;
     for line in [
         "publish news plain",
         "eval return redis.call('publish', 'news', 'scripted')",
     ] {
         let once = scene.once(line);
         for ticket in scene.nodes.map(|node| scene.repeat(node, &once)) {
-            scene.expect(ticket, SOON_US, "0")?;
+            scene.expect(ticket, SOON_US, "3")?;
         }
     }
     scene.world.run_for(SOON_US)?;
@@ -155,6 +161,7 @@ fn keys_expire_in_order_after_all_nodes_have_restarted(seed: u64) -> Result<(), 
     scene.world.start_all();
     scene.world.await_leader(1)?;
     scene.world.run_for(SECOND)?;
+    scene.listen(&scene.nodes.clone(), "*")?;
     let transaction = scene.commands(&[
         "set {t}a 1 px 103",
         "eval return redis.call('set', '{t}b', 1, 'px', 101)",

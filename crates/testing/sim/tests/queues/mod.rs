@@ -26,6 +26,7 @@ macro_rules! scenes {
 mod applies;
 mod caches;
 mod conversion;
+mod directed;
 mod fields;
 mod generated;
 mod messages;
@@ -54,6 +55,7 @@ pub(crate) fn run(seed: u64) -> Result<(), quorate_sim::Violation> {
         ranks::SCENES,
         applies::SCENES,
         upgrades::SCENES,
+        directed::SCENES,
     ]
     .concat();
     let count = scenes.len() as u64;

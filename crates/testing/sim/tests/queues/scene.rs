@@ -1,7 +1,7 @@
 //! The fixture of these tests: a cluster with one shard, and helpers to send commands and check replies.
 
 use bytes::Bytes;
-use quorate_proto::{Answer, PeerMessage, PubSubMessage, Run, Session, Token};
+use quorate_proto::{Answer, PeerMessage, PubSubMessage, Run, Session, Token, Topic, TopicKind};
 use quorate_sim::script::{Commands, FilterId, MILLISECOND, Ticket, Verdict};
 use quorate_sim::{SECOND, Setup, Violation, World};
 use quorate_store::{ClientOutcome, kv};
@@ -195,6 +195,19 @@ impl Scene {
             .wait_until("a confirmation comes in time", SECOND, |world| {
                 world.told(id).is_some()
             })
+    }
+
+    /// Gives each of these nodes a confirmed subscriber of a pattern.
+    pub(super) fn listen(&mut self, nodes: &[usize], pattern: &'static str) -> Result<(), Violation> {
+        for node in nodes {
+            let topic = Topic {
+                kind: TopicKind::Pattern,
+                name: pattern.into(),
+            };
+            self.world.subscribe(*node, topic, 1);
+            self.confirm(*node)?;
+        }
+        Ok(())
     }
 
     /// Adds a filter for the pub/sub messages from one node to another.

@@ -112,6 +112,7 @@ fn a_repeat_in_the_same_round_does_not_run(seed: u64) -> Result<(), Violation> {
 fn a_script_that_is_cut_off_leaves_nothing(seed: u64) -> Result<(), Violation> {
     let mut scene = Scene::new(seed)?;
     let node = scene.nodes[1];
+    scene.listen(&[node], "news")?;
     let begin = "eval redis.call('incr', '{t}n') redis.call('publish', 'news', 'early')";
     let endless = format!("{begin} while true do pcall(function() while true do end end) end");
     scene.ask(node, &endless, "CUTOFF")?;

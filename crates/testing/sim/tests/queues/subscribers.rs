@@ -32,6 +32,7 @@ fn subscribe(scene: &mut Scene) -> Result<u64, Violation> {
 /// The second node has a subscriber. It has missed a message from before, which does not concern it.
 fn begin(seed: u64) -> Result<Scene, Violation> {
     let mut scene = Scene::new(seed)?;
+    scene.world.run_for(SOON_US)?;
     scene.ask(scene.nodes[0], "publish news old", "0")?;
     scene.world.run_for(SOON_US)?;
     subscribe(&mut scene)?;
@@ -58,7 +59,7 @@ fn what_is_confirmed_is_known_to_a_distant_leader(seed: u64) -> Result<(), Viola
     for from in scene.nodes {
         scene.meddle((from, leader), |_| Verdict::Delay(SOON_US / 2));
     }
-    subscribe(&mut scene)?;
+    scene.listen(&[node], "*")?;
     scene.ask(leader, "publish news a", "1")?;
     scene
         .world
@@ -118,7 +119,7 @@ fn no_message_is_delivered_behind_an_untold_gap(seed: u64) -> Result<(), Violati
     scene
         .world
         .wait_until("a message is delivered", SECOND, |world| {
-            world.delivered(node).len() == 2
+            world.delivered(node).len() == 1
         })?;
     expect_loss(&mut scene, true);
     scene.end()
@@ -196,7 +197,7 @@ fn failovers_restarts_and_splits_end_no_subscription(seed: u64) -> Result<(), Vi
     publish(&mut scene, node)?;
     scene.world.run_for(SECOND)?;
     assert!(
-        scene.world.delivered(node).len() == 10,
+        scene.world.delivered(node).len() == 9,
         "a node delivers what the scene expects"
     );
     expect_loss(&mut scene, false);

@@ -7,11 +7,20 @@ use quorate_model_redis::{DATABASES, glob_match};
 use quorate_proto::{KeyEvents, Publication, Topic, TopicKind};
 use quorate_storage::StoreId;
 
-/// The subscribers that the connected stores have reported, and this store's own.
-#[derive(Clone, Debug, Default)]
-pub struct Audience {
+/// The subscribers that the connected stores have reported, and this store's own. With another `Place` than a store, it
+/// counts the subscribers of this store's workers.
+#[derive(Clone, Debug)]
+pub struct Audience<Place = StoreId> {
     /// By the number of the [`TopicKind`], from 0. No count is 0, and no inner map is empty.
-    kinds: [BTreeMap<Bytes, BTreeMap<StoreId, u32>>; 3],
+    kinds: [BTreeMap<Bytes, BTreeMap<Place, u32>>; 3],
+}
+
+impl<Place> Default for Audience<Place> {
+    fn default() -> Self {
+        Self {
+            kinds: Default::default(),
+        }
+    }
 }
 
 const KINDS: [TopicKind; 3] = [TopicKind::Channel, TopicKind::Pattern, TopicKind::Sharded];
@@ -24,7 +33,7 @@ fn place(kind: TopicKind) -> usize {
     }
 }
 
-impl Audience {
+impl<Place: Copy + Ord> Audience<Place> {
     /// The channels or patterns of a kind that have subscribers.
     pub fn topics(&self, kind: TopicKind) -> impl Iterator<Item = &Bytes> {
         self.kinds[place(kind)].keys()
@@ -56,7 +65,7 @@ impl Audience {
     pub(super) fn each_match(
         &self,
         publications: &[Publication],
-        mut visit: impl FnMut(TopicKind, &Bytes, &BTreeMap<StoreId, u32>),
+        mut visit: impl FnMut(TopicKind, &Bytes, &BTreeMap<Place, u32>),
     ) {
         if self.is_empty() {
             return;
@@ -100,12 +109,12 @@ impl Audience {
     }
 
     /// How many clients of one store subscribe to a topic.
-    pub(super) fn count(&self, store: StoreId, topic: &Topic) -> u32 {
+    pub(super) fn count(&self, store: Place, topic: &Topic) -> u32 {
         let stores = self.kinds[place(topic.kind)].get(&topic.name);
         stores.and_then(|stores| stores.get(&store)).copied().unwrap_or(0)
     }
 
-    pub(super) fn set(&mut self, store: StoreId, topic: &Topic, count: u32) {
+    pub(super) fn set(&mut self, store: Place, topic: &Topic, count: u32) {
         let topics = &mut self.kinds[place(topic.kind)];
         if count > 0 {
             // Copy the name: a slice would keep its whole network buffer alive.
@@ -120,7 +129,7 @@ impl Audience {
     }
 
     /// The topics of one store's clients.
-    pub(super) fn of(&self, store: StoreId) -> Vec<(Topic, u32)> {
+    pub(super) fn of(&self, store: Place) -> Vec<(Topic, u32)> {
         let mut found = Vec::new();
         for kind in KINDS {
             for (name, stores) in &self.kinds[place(kind)] {

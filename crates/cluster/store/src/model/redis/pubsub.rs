@@ -1,7 +1,7 @@
 //! Cluster-wide publish/subscribe (rules E, docs/adr/0018 and 0030).
 //!
 //! PUBLISH and keyspace events go through a shard's Raft log. When the entry is applied, the leader sends its messages
-//! to every store, even those without known subscribers. Every replica keeps the most recent messages and resends them
+//! to the stores that have subscribers for them. Every replica keeps the most recent messages and resends them
 //! if it becomes leader, since it cannot know which ones its predecessor sent. Receivers drop duplicates.
 //!
 //! A subscriber never silently misses a message. Each message names the shard's previous publishing entry, so a
@@ -14,6 +14,7 @@
 //! | --- | --- |
 //! | `listening` | sends and answers the probes that the files below rely on |
 //! | `confirmations` | waits until all stores know of a subscription (E4) |
+//! | `directed` | leaves out the stores and workers without matching subscribers (E13) |
 //! | `gaps` | detects lost messages (E5) |
 //! | `receipts` | withholds answers until subscribers' stores have the messages (E9, E10) |
 //! | `inbox` | checks that no message was overtaken by a later one (E11) |
@@ -24,6 +25,7 @@
 //! Codes such as E4 name rules in `docs/internals/rules.md`.
 
 mod confirmations;
+mod directed;
 mod gaps;
 mod inbox;
 mod key_feed;
@@ -39,15 +41,16 @@ use bytes::Bytes;
 use quorate_member::Member;
 use quorate_model_redis::KeyCounts;
 use quorate_proto::{
-    EntryMark, Feature, KeyEvents, KeyEventsSetting, PeerMessage, PubSubMessage, Publication, Published,
-    Receipt, ReceiptRequest, ShardProgress, Topic,
+    EntryMark, Feature, KeyEvents, KeyEventsSetting, PeerMessage, Probe, PubSubMessage, Publication,
+    Published, Receipt, ReceiptRequest, ShardProgress, Topic,
 };
 use quorate_raft::{Index, Role, Term};
 use quorate_storage::engine::{EngineError, View};
 use quorate_storage::{ShardId, StoreId};
 
+use self::directed::{Directions, Receiver};
 use self::inbox::{REMEMBERED_TIMEOUTS, Sending};
-use self::key_feed::Report;
+use self::key_feed::{Report, all_keys};
 use self::listening::Listening;
 pub(crate) use self::listening::WorkerState;
 use self::receipts::Receipts;
@@ -80,6 +83,7 @@ pub(crate) struct PubSub {
     delivered: BTreeMap<ShardId, (Term, Index)>,
     /// For each shard, the last term in which a local replica led it.
     led: BTreeMap<ShardId, Term>,
+    directions: Directions,
     pub(crate) listening: Listening,
     pub(crate) receipts: Receipts,
 }
@@ -273,12 +277,20 @@ impl PubSub {
         if io.has_other_workers() {
             io.tell_subscribers(topic.clone(), before, now);
         }
-        self.count_changed(io, topic, before, now);
+        self.count_changed(io, io.place().0, topic, before, now);
         self.listening.count_topic(io, local, before, now);
     }
 
     /// Records that a worker of this store has gone from `before` to `now` subscribers of a topic.
-    pub(crate) fn count_changed(&mut self, io: &mut impl WorkerIo, topic: Topic, before: u32, now: u32) {
+    pub(crate) fn count_changed(
+        &mut self,
+        io: &mut impl WorkerIo,
+        worker: u8,
+        topic: Topic,
+        before: u32,
+        now: u32,
+    ) {
+        self.directions.workers.set(worker, &topic, now);
         let count = self.audience.count(io.id(), &topic) - before + now;
         Arc::make_mut(&mut self.audience).set(io.id(), &topic, count);
         if io.is_first() {
@@ -322,10 +334,18 @@ impl PubSub {
                 }
             }
             PubSubMessage::Receipt(receipt) => self.receipts.received(from, &receipt, now_us, timeout_us),
-            PubSubMessage::Probe(probe) => {
-                let grants_lease = io.is_in_force(Feature::MessageOrder)
-                    && self.receipts.grants_lease(from, now_us, timeout_us);
-                self.listening.take_probe(io, local, from, probe, grants_lease);
+            PubSubMessage::SubscribersListed => _ = self.directions.listed.insert(from),
+            PubSubMessage::Skipped { worker, entries } => {
+                for run in entries {
+                    if self.listening.take_skipped((from, worker), run) {
+                        let last = self.delivered.entry(run.shard).or_default();
+                        *last = run.through.max(*last);
+                    }
+                }
+            }
+            PubSubMessage::Probe(probe) => self.take_probe(io, local, from, probe, all_keys()),
+            PubSubMessage::ProbeWithPrefixes { probe, prefixes } => {
+                self.take_probe(io, local, from, probe, prefixes)
             }
             PubSubMessage::Echo(echo) => self.listening.take_echo(io, from, &echo, false),
             PubSubMessage::EchoWithLease(echo) => self.listening.take_echo(io, from, &echo, true),
@@ -341,6 +361,27 @@ impl PubSub {
         Ok(())
     }
 
+    fn take_probe(
+        &mut self,
+        io: &mut impl WorkerIo,
+        local: &WorkerState<'_>,
+        from: StoreId,
+        probe: Probe,
+        prefixes: Vec<Bytes>,
+    ) {
+        // E13: so the asker knows which entries were left out before its subscriptions were known here.
+        let asker = if from == io.id() {
+            Receiver::Worker(probe.worker)
+        } else {
+            Receiver::Store(from)
+        };
+        self.directions.report_to(io, asker);
+        let grants_lease = io.is_in_force(Feature::MessageOrder)
+            && (self.receipts).grants_lease(from, local.now_us, io.election_timeout_us());
+        self.listening
+            .take_probe(io, local, from, (probe, prefixes), grants_lease);
+    }
+
     /// Sends a newly connected store what it may have missed. `leads` says whether this store leads a shard.
     pub(crate) fn peer_up(
         &mut self,
@@ -350,6 +391,7 @@ impl PubSub {
     ) {
         self.listening.peer_up(io, store);
         self.receipts.peer_up(store);
+        self.directions.forget(store);
         if io.is_first() {
             for (topic, count) in self.audience.of(io.id()) {
                 send(io, store, PubSubMessage::Subscribers { topic, count });
@@ -365,6 +407,7 @@ impl PubSub {
 
     pub(crate) fn peer_down(&mut self, io: &mut impl WorkerIo, store: StoreId) {
         self.listening.peer_down(io, store);
+        self.directions.forget(store);
         let mut absent = Audience::default();
         for (topic, count) in self.audience.of(store) {
             Arc::make_mut(&mut self.audience).set(store, &topic, 0);
@@ -379,6 +422,7 @@ impl PubSub {
     /// Announces a leader's progress before it transfers leadership.
     pub(crate) fn hand_over(&mut self, io: &mut impl WorkerIo, progress: ShardProgress) {
         if !self.audience.is_empty() {
+            self.directions.report_to_all(io);
             self.listening.announce(io, progress);
         }
     }
@@ -410,6 +454,7 @@ impl PubSub {
             self.receipts.logged(link.published.shard, link.sent_in, store);
         }
         self.tail_bytes += bytes_of(&link);
+        self.directions.count(io, bytes_of(&link));
         self.tail.push_back((now_us, link));
         self.trim(now_us);
     }
@@ -439,21 +484,23 @@ impl PubSub {
 
     fn spread(&mut self, io: &mut impl WorkerIo, now_us: u64, link: &mut Link, role: SenderRole) {
         link.awaited.clear();
+        let stores = self.subscriber_stores(&link.published.publications);
         if self.keeps_order(io) {
             let published = &link.published;
-            let stores = self.subscriber_stores(&published.publications);
             link.awaited
                 .extend(stores.iter().filter(|store| !self.receipts.is_overdue(**store)));
             let led = (role == SenderRole::Leader).then_some(link.sent_in);
-            self.receipts
-                .sent(published.shard, (published.term, published.index), led, stores);
+            self.receipts.sent(
+                published.shard,
+                (published.term, published.index),
+                led,
+                stores.clone(),
+            );
         }
-        for to in io.peers() {
-            link.clone().send(io, to);
-        }
+        self.directions.send_to_stores(io, link, &stores);
         if io.has_other_workers() {
             let message = link.clone().message_for(io, io.id());
-            tell_workers(io, &message);
+            self.share(io, &message);
         }
         // This worker gets the messages before any answer is sent, even if the rest of its store is overdue.
         let sending = io.is_in_force(Feature::MessageOrder).then_some(Sending {
@@ -526,7 +573,7 @@ impl PubSub {
                 self.receipts
                     .received(store, &receipt, now_us, io.election_timeout_us());
             }
-            tell_workers(io, &PubSubMessage::ReceiptRequest(request));
+            self.share(io, &PubSubMessage::ReceiptRequest(request));
         }
     }
 
@@ -546,6 +593,7 @@ impl PubSub {
     pub(crate) fn tick(&mut self, io: &mut impl WorkerIo, local: &WorkerState<'_>) {
         let (now_us, timeout_us) = (local.now_us, io.election_timeout_us());
         self.listening.tick(io, local);
+        self.directions.tick(io);
         // Subscribers of a disconnected store are remembered twice as long as that store relies on.
         let kept_us = 2 * REMEMBERED_TIMEOUTS * timeout_us;
         self.absent

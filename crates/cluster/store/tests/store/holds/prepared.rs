@@ -282,7 +282,7 @@ fn a_full_disk_takes_finishes_and_deletes(scene: &mut Scene) {
 
 fn subscribers_caches_and_blocked_clients_hear_of_it_at_the_finish(scene: &mut Scene) {
     scene.ask([command(&["rpush", "list", "x"]).into_body(0, true)]);
-    scene.input(Input::Tracking(true));
+    scene.input(Input::Tracking(vec!["".into()]));
     scene.input(Input::Subscribers {
         topic: Topic {
             kind: TopicKind::Channel,

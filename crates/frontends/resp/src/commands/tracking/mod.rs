@@ -57,9 +57,9 @@ commands! {
 pub enum TrackingPendingAction {
     /// Find the client with this CLIENT ID on this node, and call [`ClientSession::complete_redirect`].
     Find { id: RequestId, client: u64 },
-    /// From now on call [`ClientSession::invalidate`] for changed keys: all of them if `wants_all`, otherwise those
-    /// that the connection has read. Then proceed as for [`PendingAction::Confirm`].
-    Begin { id: RequestId, wants_all: bool },
+    /// From now on call [`ClientSession::invalidate`] for changed keys: for those with one of the `prefixes` of BCAST,
+    /// or, if there are none, for those that the connection has read. Then proceed as for [`PendingAction::Confirm`].
+    Begin { id: RequestId, prefixes: Vec<Bytes> },
     /// Record that a connection is about to read these keys.
     Read { connection: u32, keys: Vec<Bytes> },
     /// Call [`ClientSession::take_redirected`] on the session `to`. If that is gone, call
@@ -142,8 +142,8 @@ impl ClientSession {
         };
         if found.is_some() {
             tracking.redirect = found;
-            let wants_all = tracking.asked.as_ref().is_some_and(|asked| asked.bcast);
-            return self.push_tracking_action(TrackingPendingAction::Begin { id, wants_all });
+            let prefixes = (tracking.asked.as_ref()).map_or_else(Vec::new, |asked| asked.prefixes().to_vec());
+            return self.push_tracking_action(TrackingPendingAction::Begin { id, prefixes });
         }
         tracking.asked = None;
         self.tracking.take_if(|tracking| tracking.options.is_none());
@@ -279,14 +279,14 @@ fn tracking(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_
             "ERR CLIENT TRACKING needs version 8 of the cluster; upgrade all nodes",
         ));
     }
-    let (redirect, wants_all) = (asked.redirect.map(i64::cast_unsigned), asked.bcast);
+    let (redirect, prefixes) = (asked.redirect.map(i64::cast_unsigned), asked.prefixes().to_vec());
     let tracking = session.tracking.get_or_insert_default();
     tracking.asked = Some(asked);
     tracking.redirect.take_if(|_| redirect.is_none());
     session.send_pending_action(|id| {
         PendingAction::Tracking(match redirect {
             Some(client) => TrackingPendingAction::Find { id, client },
-            None => TrackingPendingAction::Begin { id, wants_all },
+            None => TrackingPendingAction::Begin { id, prefixes },
         })
     });
     Ok(())

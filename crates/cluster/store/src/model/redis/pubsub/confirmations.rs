@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use quorate_proto::Echo;
 use quorate_storage::StoreId;
 
+use super::key_sources::Source;
 use crate::api::RequestId;
 
 /// The probes that some worker has yet to answer. A probe is identified by its send time.
@@ -67,6 +68,15 @@ impl Confirmations {
         if let Some(last_us) = workers.get_mut(usize::from(echo.worker)) {
             *last_us = echo.probe.sent_us.max(*last_us);
         }
+    }
+
+    /// The last probe that a worker has answered on the present connection. If that is before `confirmed_us`, a
+    /// confirmation has not waited for the worker, which may not have known what was confirmed.
+    pub(super) fn answered_us(&self, (store, worker): Source) -> u64 {
+        let workers = self.stores.get(&store).map(|answers| &answers.workers);
+        *workers
+            .and_then(|workers| workers.get(usize::from(worker)))
+            .unwrap_or(&0)
     }
 
     pub(super) fn peer_down(&mut self, store: StoreId) {

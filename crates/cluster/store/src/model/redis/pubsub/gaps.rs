@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_proto::EntryMark;
+use quorate_proto::{EntryMark, SkippedEntries};
 use quorate_raft::{Index, Term};
 use quorate_storage::ShardId;
 
@@ -37,6 +37,16 @@ impl Gaps {
             self.frozen.remove(&merged);
             self.advance(merged, EntryMark::default(), (FIRST.1, FIRST.0));
         }
+    }
+
+    /// Records entries that had no subscriber here, if nothing before them is missing. Returns whether that is so.
+    pub(super) fn bridge(&mut self, run: SkippedEntries) -> bool {
+        let known = self.0.entry(run.shard).or_default();
+        let follows = run.after <= *known;
+        if follows {
+            *known = run.through.max(*known);
+        }
+        follows
     }
 
     /// Like `advance`, for a leader of an older version, which does not name the previous entry. Such a leader omits

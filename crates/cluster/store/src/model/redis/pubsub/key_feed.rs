@@ -1,7 +1,8 @@
 //! The sending side of invalidations for client-side caching (E6).
 //!
-//! A worker's leaders report the keys that they change to every store that has recently asked in a probe. Reports are
-//! numbered for each receiver, so that it can detect a lost one: see `key_sources`.
+//! A worker's leaders report the keys that they change to every store that has recently asked in a probe, as far as
+//! they have the prefixes that it has asked for. Reports are numbered for each receiver,
+//! so that it can detect a lost one: see `key_sources`.
 //!
 //! Codes such as E6 name rules in `docs/internals/rules.md`.
 
@@ -11,6 +12,7 @@ use bytes::Bytes;
 use quorate_proto::ChangedKeys;
 use quorate_storage::StoreId;
 
+use super::key_sources::Source;
 use crate::api::{Notice, RequestId};
 use crate::pending::waiters::Waiter;
 
@@ -60,13 +62,14 @@ impl Report {
         self.writes.is_empty() && !self.is_of_all_keys
     }
 
-    /// The report as it is sent to a store. `None` stands for all keys.
-    pub(super) fn entries_for(&self, store: StoreId) -> Option<Vec<ChangedKeys>> {
+    /// The keys that a store wants. `None` stands for all keys.
+    fn entries_for(&self, store: StoreId, is_wanted: impl Fn(&Bytes) -> bool) -> Option<Vec<ChangedKeys>> {
         let entry = |write: &Write| ChangedKeys {
             forward: write.forward.and_then(|(by, id)| (by == store).then_some(id)),
-            keys: write.keys.clone(),
+            keys: write.keys.iter().filter(|key| is_wanted(key)).cloned().collect(),
         };
-        (!self.is_of_all_keys).then(|| self.writes.iter().map(entry).collect())
+        let entries = self.writes.iter().map(entry);
+        (!self.is_of_all_keys).then(|| entries.filter(|entry| !entry.keys.is_empty()).collect())
     }
 
     /// The report as notices for this worker's driver (the server or the simulator). `None` stands for all keys.
@@ -79,44 +82,71 @@ impl Report {
     }
 }
 
+/// The prefixes that match every key.
+pub(super) fn all_keys() -> Vec<Bytes> {
+    vec![Bytes::new()]
+}
+
 /// The stores that receive reports.
 #[derive(Debug, Default)]
 pub(super) struct KeyFeed {
-    /// When each store last asked for reports.
-    asked_us: BTreeMap<StoreId, u64>,
+    /// The last request of each worker of each store. No inner map is empty.
+    requests: BTreeMap<StoreId, BTreeMap<u8, Request>>,
     /// The number of the last report to each store that has ever asked.
     numbers: BTreeMap<StoreId, u64>,
+}
+
+#[derive(Debug)]
+struct Request {
+    asked_us: u64,
+    prefixes: Vec<Bytes>,
 }
 
 impl KeyFeed {
     #[inline]
     pub(super) fn is_wanted(&self) -> bool {
-        !self.asked_us.is_empty()
+        !self.requests.is_empty()
     }
 
-    pub(super) fn asked(&mut self, store: StoreId, now_us: u64) {
-        if self.asked_us.insert(store, now_us).is_none() {
+    pub(super) fn has_asked(&self, (store, worker): Source) -> bool {
+        (self.requests.get(&store)).is_some_and(|workers| workers.contains_key(&worker))
+    }
+
+    pub(super) fn asked(&mut self, (store, worker): Source, asked_us: u64, prefixes: Vec<Bytes>) {
+        let workers = self.requests.entry(store).or_default();
+        if workers.is_empty() {
             // Skip a number, so that the store notices the reports that it was not sent.
             *self.numbers.entry(store).or_default() += 1;
         }
+        workers.insert(worker, Request { asked_us, prefixes });
     }
 
-    /// Ends the reports to stores that have not asked since this time.
+    /// Ends the reports to workers that have not asked since this time.
     pub(super) fn forget_before(&mut self, before_us: u64) {
-        self.asked_us.retain(|_, asked_us| *asked_us >= before_us);
+        self.requests.retain(|_, workers| {
+            workers.retain(|_, request| request.asked_us >= before_us);
+            !workers.is_empty()
+        });
     }
 
     pub(super) fn last_number(&self, store: StoreId) -> u64 {
         self.numbers.get(&store).copied().unwrap_or(0)
     }
 
-    /// The receivers of a new report, each with its number.
-    pub(super) fn next_numbers(&mut self) -> Vec<(StoreId, u64)> {
-        let next = |store: &StoreId| {
-            let number = self.numbers.entry(*store).or_default();
-            *number += 1;
-            (*store, *number)
-        };
-        self.asked_us.keys().map(next).collect()
+    /// Divides a new report among the stores that want a part of it. Each part has its store's next number.
+    pub(super) fn parts_of(&mut self, report: &Report) -> Vec<(StoreId, u64, Option<Vec<ChangedKeys>>)> {
+        let mut parts = Vec::new();
+        for (store, workers) in &self.requests {
+            let prefixes = workers.values().flat_map(|request| &request.prefixes);
+            let entries = report.entries_for(*store, |key| {
+                prefixes.clone().any(|prefix| key.starts_with(prefix))
+            });
+            if entries.as_ref().is_none_or(|entries| !entries.is_empty()) {
+                let number = self.numbers.entry(*store).or_default();
+                *number += 1;
+                parts.push((*store, *number, entries));
+            }
+        }
+        parts
     }
 }

@@ -65,6 +65,10 @@ impl KeySources {
         has_missed
     }
 
+    pub(super) fn has_leader_on(&self, store: StoreId) -> bool {
+        self.leaders.values().any(|leader| leader.store == store)
+    }
+
     #[must_use]
     pub(super) fn peer_down(&mut self, store: StoreId) -> bool {
         let before = self.leaders.len();

@@ -8,9 +8,10 @@
 //!
 //! Codes such as E5 name rules in `docs/internals/rules.md`.
 
+use bytes::Bytes;
 use quorate_proto::{
     ChangedKeys, Echo, EntryMark, Feature, PeerMessage, Probe, PubSubMessage, Publication, Published,
-    ShardProgress, Topic,
+    ShardProgress, SkippedEntries, Topic,
 };
 use quorate_raft::{Index, Term};
 use quorate_request::Span;
@@ -19,9 +20,9 @@ use quorate_storage::{ShardId, StoreId};
 use super::confirmations::Confirmations;
 use super::gaps::Gaps;
 use super::inbox::{Inbox, Sending};
-use super::key_feed::{KeyFeed, Report};
+use super::key_feed::{KeyFeed, Report, all_keys};
 use super::key_sources::{KeySources, Source};
-use super::sending::{send, tell_workers};
+use super::sending::{other_workers, send, tell_worker, tell_workers};
 use crate::api::{Notice, RequestId};
 use crate::model::worker_io::WorkerIo;
 
@@ -51,6 +52,9 @@ pub(crate) struct Listening {
     inbox: Inbox,
     /// `Some` while clients of this worker track keys.
     sources: Option<KeySources>,
+    /// The prefixes of the keys that they track, and the first probe that has asked for all of these.
+    prefixes: Vec<Bytes>,
+    widened_us: u64,
     feed: KeyFeed,
     confirmations: Confirmations,
     /// The send time of the last probe. `opened_us` is that of the probe for the first subscriber.
@@ -99,6 +103,15 @@ impl Listening {
         if self.topics > 0 && self.gaps.advance_unchained(shard, through) {
             self.report_loss(io);
         }
+    }
+
+    /// Returns whether entries that a worker has left out count as received (E13). Otherwise they remain a gap.
+    ///
+    /// A worker reports such entries before each of its echoes. So if it has answered the last confirmed probe, it has left
+    /// these out knowing all confirmed subscriptions.
+    pub(super) fn take_skipped(&mut self, by: Source, run: SkippedEntries) -> bool {
+        let has_known = self.confirmations.answered_us(by) >= self.confirmations.confirmed_us;
+        self.topics == 0 || has_known && self.gaps.bridge(run) || self.is_opening()
     }
 
     /// E5: a store of an older version cannot say what it published while disconnected, so messages count as lost.
@@ -207,11 +220,17 @@ impl Listening {
         }
     }
 
-    /// Sets whether any client of this worker tracks keys.
-    pub(crate) fn track(&mut self, io: &mut impl WorkerIo, local: &WorkerState<'_>, is_on: bool) {
+    /// Sets the prefixes of the keys that the clients of this worker track.
+    pub(crate) fn track(&mut self, io: &mut impl WorkerIo, local: &WorkerState<'_>, prefixes: Vec<Bytes>) {
+        let is_covered = |new: &Bytes| self.prefixes.iter().any(|old| new.starts_with(old));
+        let (is_on, is_wider) = (!prefixes.is_empty(), !prefixes.iter().all(is_covered));
+        self.prefixes = prefixes;
         if is_on != self.sources.is_some() {
             self.sources = is_on.then(KeySources::default);
             self.probe_replicas(io, local);
+        } else if is_wider {
+            self.probe_replicas(io, local);
+            self.widened_us = self.sent_us;
         }
     }
 
@@ -252,7 +271,18 @@ impl Listening {
             wants_shards: !matches!(occasion, Occasion::Confirm(_)),
             wants_keys: self.sources.is_some(),
         };
-        let stores = broadcast(io, &PubSubMessage::Probe(probe));
+        let prefixes = self.prefixes.clone();
+        let is_narrow = probe.wants_keys && !prefixes.contains(&Bytes::new());
+        let (message, prefixes) = if is_narrow && io.is_in_force(Feature::DirectedMessages) {
+            let message = PubSubMessage::ProbeWithPrefixes {
+                probe,
+                prefixes: prefixes.clone(),
+            };
+            (message, prefixes)
+        } else {
+            (PubSubMessage::Probe(probe), all_keys())
+        };
+        let stores = broadcast(io, &message);
         match occasion {
             Occasion::Routine => {}
             Occasion::FirstSubscriber => {
@@ -262,7 +292,7 @@ impl Listening {
             Occasion::Confirm(id) => self.confirmations.begin(sent_us, stores, Some(id)),
         }
         let own = io.id();
-        let echo = self.echo(io, local, own, probe);
+        let echo = self.echo(io, local, own, (probe, prefixes));
         // The entries of this worker's own leaders arrive before their writes are answered, whatever else happens.
         self.take_echo(io, own, &echo, true);
     }
@@ -278,7 +308,12 @@ impl Listening {
             self.take_progress(io, progress);
         }
         self.inbox.echoed(io, from, echo, grants_lease);
-        self.check_sources(io, |sources| sources.echoed(from, echo));
+        // E7: a confirmation has not waited for this worker, whose reports may have lacked keys with new prefixes.
+        let answered_us = self.confirmations.answered_us((from, echo.worker));
+        let was_narrow = answered_us < self.widened_us.min(self.confirmations.confirmed_us);
+        self.check_sources(io, |sources| {
+            sources.echoed(from, echo) || was_narrow && sources.has_leader_on(from)
+        });
         self.confirmations.answered(from, echo);
         self.answer_confirmed(io);
     }
@@ -338,7 +373,7 @@ impl Listening {
         io: &mut impl WorkerIo,
         local: &WorkerState<'_>,
         from: StoreId,
-        probe: Probe,
+        probe: (Probe, Vec<Bytes>),
         grants_lease: bool,
     ) {
         let echo = self.echo(io, local, from, probe);
@@ -350,10 +385,16 @@ impl Listening {
         io.send_back(from, PeerMessage::PubSub(Box::new(echo)));
     }
 
-    fn echo(&mut self, io: &impl WorkerIo, local: &WorkerState<'_>, to: StoreId, probe: Probe) -> Echo {
+    fn echo(
+        &mut self,
+        io: &impl WorkerIo,
+        local: &WorkerState<'_>,
+        to: StoreId,
+        (probe, prefixes): (Probe, Vec<Bytes>),
+    ) -> Echo {
         let feed = &mut self.feed;
         if probe.wants_keys {
-            feed.asked(to, local.now_us);
+            feed.asked((to, probe.worker), local.now_us, prefixes);
         }
         let (worker, workers) = io.place();
         let mut shards = if probe.wants_shards {
@@ -387,21 +428,27 @@ impl Listening {
         self.feed.is_wanted()
     }
 
+    /// Whether a worker has recently asked for changed keys.
+    pub(super) fn is_tracking(&self, worker: Source) -> bool {
+        self.feed.has_asked(worker)
+    }
+
     /// Reports changed keys, after their rows are written and before any of the writes is answered (E6).
     pub(crate) fn report(&mut self, io: &mut impl WorkerIo, report: &Report) {
         if report.is_empty() {
             return;
         }
         let worker = io.place().0;
-        for (store, number) in self.feed.next_numbers() {
-            let entries = report.entries_for(store);
+        for (store, number, entries) in self.feed.parts_of(report) {
             let message = PubSubMessage::Changed {
                 worker,
                 number,
                 entries,
             };
             if store == io.id() {
-                tell_workers(io, &message);
+                for other in other_workers(io).filter(|other| self.is_tracking((store, *other))) {
+                    tell_worker(io, other, message.clone());
+                }
                 self.take_report(io, (store, worker), number, || report.notices());
             } else {
                 io.send_if_known(store, Feature::Probes, PeerMessage::PubSub(Box::new(message)));

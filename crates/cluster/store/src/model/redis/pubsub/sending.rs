@@ -15,9 +15,18 @@ pub(super) fn send_to_all(io: &mut impl WorkerIo, message: &PubSubMessage) {
     }
 }
 
-/// Passes a message to the other workers, as if another store had sent it.
+pub(super) fn other_workers<Io: WorkerIo>(io: &Io) -> impl Iterator<Item = u8> + use<Io> {
+    let (own, count) = io.place();
+    (0..count).filter(move |worker| *worker != own)
+}
+
+/// Passes a message to another worker, as if another store had sent it.
+pub(super) fn tell_worker(io: &mut impl WorkerIo, worker: u8, message: PubSubMessage) {
+    io.pass_to_worker(worker, PeerMessage::PubSub(Box::new(message)));
+}
+
 pub(super) fn tell_workers(io: &mut impl WorkerIo, message: &PubSubMessage) {
-    if io.has_other_workers() {
-        io.pass_to_workers(PeerMessage::PubSub(Box::new(message.clone())));
+    for worker in other_workers(io) {
+        tell_worker(io, worker, message.clone());
     }
 }
