@@ -34,7 +34,7 @@ use crate::{clock, descriptors};
 
 /// The most open connections. They also never take more than a sixteenth of the open file limit.
 const CONNECTIONS_MAX: usize = 2048;
-/// The most typed calls in progress. Further calls wait.
+/// The most typed calls in progress, for each worker. Further calls wait.
 const UNDER_WAY_MAX: usize = 512;
 /// The most temporary files for large responses. They also never take more than 1/32 of the open file limit.
 const FILES_MAX: usize = 256;
@@ -78,7 +78,7 @@ pub(crate) fn spawn(
     // The store gives a large write up to twice its timeout.
     let wait_max = Duration::from_millis(2 * u64::from(config.request_timeout_ms) + 1000);
     let server = Arc::new(Server {
-        dispatcher: Dispatcher::new(workers.to_vec(), UNDER_WAY_MAX, wait_max),
+        dispatcher: Dispatcher::new(workers.to_vec(), UNDER_WAY_MAX * workers.len(), wait_max),
         map: keeper.subscribe(),
         shared: Arc::clone(shared),
         certificates: Arc::clone(certificates),

@@ -35,10 +35,12 @@ pub(crate) enum Requester {
     FollowerReads,
     Users,
     CodeCache,
+    Timestamps,
+    OnePhase,
 }
 
 impl Requester {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 9] = [
         Self::ControllerClient,
         Self::Collector,
         Self::InDoubt,
@@ -46,8 +48,10 @@ impl Requester {
         Self::FollowerReads,
         Self::Users,
         Self::CodeCache,
+        Self::Timestamps,
+        Self::OnePhase,
     ];
-    const IDS_EACH: u64 = 1 << 29;
+    const IDS_EACH: u64 = 1 << 28;
 
     /// The id, and the stream, of this part's `nth` request. Ids repeat only long after their requests have ended.
     pub(crate) fn id(self, nth: u64) -> RequestId {

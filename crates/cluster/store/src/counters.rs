@@ -74,6 +74,8 @@ counters! {
         "quorate_store_" {
             reads_by_lease: "Linearizable reads under a lease.",
             reads_by_round: "Linearizable reads by ReadIndex.",
+            timestamp_rounds: "Rounds in which this node has fetched transaction timestamps and confirmed the oracle's leader itself.",
+            one_phase_commits: "Transactions on ordered keys that leaders on this node have proposed to commit in one phase.",
             reads_by_follower: "Linearizable reads that a follower here has answered.",
             reads_stale: "Reads answered here without asking a leader, because their clients accept stale data.",
             reads_left_to_leader: "Reads that a follower here was asked for, and passed to the leader.",

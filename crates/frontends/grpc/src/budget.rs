@@ -12,6 +12,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::Status;
 
 use crate::coprocessor::Pool;
+use crate::pd_leader::PdClients;
 use crate::temp_file::{Disk, DiskUsage};
 
 /// A node's messages get an eighth of its memory, within these bounds. The lower one leaves a connection enough for
@@ -34,6 +35,7 @@ const LONG_ANSWERS_MAX: usize = 2;
 pub struct Memory {
     /// The memory and the threads for evaluating SQL.
     pub coprocessor: Pool,
+    pd_clients: PdClients,
     bytes_max: usize,
     used: AtomicUsize,
     /// A permit for each connection that may have wide windows.
@@ -50,6 +52,7 @@ impl Memory {
         let bytes_max = (usable_bytes / 8).clamp(NODE_BYTES_MIN, NODE_BYTES_MAX) as usize;
         Self {
             coprocessor: Pool::new(usable_bytes),
+            pd_clients: PdClients::default(),
             bytes_max,
             used: AtomicUsize::new(0),
             wide_windows: Semaphore::new(bytes_max / (2 * WIDE_WINDOW_BYTES)),
@@ -115,6 +118,10 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
+    pub(crate) fn pd_clients(&self) -> &PdClients {
+        &self.node.pd_clients
+    }
+
     pub(crate) fn new(node: Arc<Memory>) -> Arc<Self> {
         Arc::new(Self {
             node,

@@ -14,6 +14,7 @@
 //! | `coprocessor` | evaluates TinySQL's queries, on threads of their own |
 //! | `batch` | many calls on keys in one stream |
 //! | `scheduler`, `timestamps`, `health` | the placement driver (PD), its timestamp oracle, and health checks |
+//! | `pd_leader` | spreads the clients of the placement driver over the nodes |
 //! | `safe_point`, `etcd` | PD's calls on garbage collection; what clients need of the etcd in PD |
 //! | `scope`, `pages` | checks a call's region and divides large writes; reads ranges and keys in pages |
 //! | `reply`, `temp_file` | responses of any size, in bounded memory |
@@ -37,6 +38,7 @@ mod messages;
 mod methods;
 mod outbox;
 mod pages;
+mod pd_leader;
 mod pessimistic;
 mod raw;
 mod reply;

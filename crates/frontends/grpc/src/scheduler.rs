@@ -1,4 +1,4 @@
-//! The calls of TiKV's placement driver (PD) and TinyKV's scheduler. Every node answers as if it were the PD leader.
+//! The calls of TiKV's placement driver (PD) and TinyKV's scheduler. Every node can serve as the PD leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -102,6 +102,7 @@ pub(crate) async fn members(
     _: pb::GetMembersRequest,
 ) -> Result<pb::GetMembersResponse, Status> {
     let map = authorized_map(session).await?;
+    let leader = session.pd_leader(&map);
     Ok(pb::GetMembersResponse {
         header: header(&map),
         members: map
@@ -109,8 +110,8 @@ pub(crate) async fn members(
             .keys()
             .filter_map(|store| member(session, &map, *store))
             .collect(),
-        leader: member(session, &map, map.own),
-        etcd_leader: member(session, &map, map.own),
+        leader: member(session, &map, leader),
+        etcd_leader: member(session, &map, leader),
     })
 }
 

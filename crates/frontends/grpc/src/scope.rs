@@ -129,7 +129,11 @@ impl<'a> Scope<'a> {
     }
 
     async fn write_whole(&self, write: OrderedWrite) -> Result<OrderedAnswer, Error> {
-        let (subject, is_commit) = (subject(&write), matches!(write, OrderedWrite::Commit { .. }));
+        let subject = subject(&write);
+        let is_commit = matches!(
+            write,
+            OrderedWrite::Commit { .. } | OrderedWrite::CommitInOnePhase(_)
+        );
         let call = |write| self.session.node.call(Call::Write(write));
         let answer = match with_short_answer(&write) {
             None => ordered(call(write).await?)?,
@@ -299,6 +303,7 @@ fn with_short_answer(write: &OrderedWrite) -> Option<OrderedWrite> {
 fn subject(write: &OrderedWrite) -> Subject {
     let (start_ts, primary) = match write {
         OrderedWrite::Prewrite(call) => (call.start_ts, &call.primary),
+        OrderedWrite::CommitInOnePhase(call) => (call.prewrite.start_ts, &call.prewrite.primary),
         OrderedWrite::PessimisticLock(call) => (call.start_ts, &call.primary),
         OrderedWrite::CheckStatus(call) => (call.start_ts, &call.primary),
         OrderedWrite::Heartbeat {

@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use http::HeaderMap;
@@ -10,6 +10,7 @@ use http::header::USER_AGENT;
 use quorate_api::ordered::Call;
 use quorate_api::{Audit, Done, Outcome};
 use quorate_proto::{Answer, KeySpace};
+use quorate_storage::StoreId;
 use tokio::sync::watch;
 use tonic::Status;
 
@@ -72,6 +73,8 @@ pub(crate) struct Session {
     /// Becomes true when the node shuts down, and streams are to take no more requests.
     pub(crate) is_closing: watch::Receiver<bool>,
     is_admitted: Arc<AtomicBool>,
+    /// The store that this connection was told is PD's leader; 0 before it has asked.
+    pd_leader: Arc<AtomicU64>,
 }
 
 impl Session {
@@ -89,6 +92,7 @@ impl Session {
             is_rust_client: false,
             is_closing,
             is_admitted: Arc::default(),
+            pd_leader: Arc::default(),
         }
     }
 
@@ -112,6 +116,17 @@ impl Session {
             self.is_admitted.store(true, Relaxed);
         }
         Ok(())
+    }
+
+    /// The store that this client is to use as PD's leader.
+    pub(crate) fn pd_leader(&self, map: &Map) -> StoreId {
+        let before = Some(self.pd_leader.load(Relaxed)).filter(|store| *store > 0);
+        let leader = self
+            .budget
+            .pd_clients()
+            .leader(map, self.space, before.map(StoreId));
+        self.pd_leader.store(leader.0, Relaxed);
+        leader
     }
 
     /// Makes a call whose answer is a number.

@@ -1,6 +1,9 @@
 //! The timestamp oracle (PD's `Tso` stream). Requests that arrive together share one round trip to the controller.
+//! Later ones do not wait for it: a stream has several rounds under way, and answers them in order.
 
-use std::pin::pin;
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use quorate_api::ordered::Call;
@@ -14,46 +17,154 @@ use crate::map::Map;
 use crate::messages::pdpb::{Timestamp, TsoRequest, TsoResponse};
 use crate::outbox::Outbox;
 use crate::scheduler::{check_cluster, header};
-use crate::session::Session;
+use crate::session::{Pending, Session};
 use crate::timer::{Ending, Timer};
 
 const COUNT_MAX: u32 = TIMESTAMPS_MAX / 4;
 /// A round trip takes no more requests once it has this many timestamps.
 const ROUND_MAX: u32 = 1024;
+/// A stream begins no further round while it has this many under way, or this many timestamps. With a full last round,
+/// all of them still fit into one.
+const ROUNDS_MAX: usize = 16;
+const UNDER_WAY_MAX: u32 = 16 * ROUND_MAX;
+const _: () = assert!(2 * (UNDER_WAY_MAX + ROUND_MAX + COUNT_MAX) <= TIMESTAMPS_MAX);
 const PER_MILLISECOND: u64 = 1 << TIMESTAMP_COUNT_BITS;
+
+/// Requests of a stream that share a round trip.
+struct Round<'a> {
+    counts: Vec<u32>,
+    /// Yields the first of `2 * total - 1` timestamps.
+    first: Pending<'a, Result<u64, Status>>,
+    /// What `first` has yielded.
+    outcome: Option<Result<u64, Status>>,
+}
+
+/// The rounds of a stream that are under way, oldest first.
+struct Pipeline<'a> {
+    fetch: &'a (dyn Fn(u32) -> Pending<'a, Result<u64, Status>> + Sync),
+    rounds: VecDeque<Round<'a>>,
+    /// The lowest timestamp that the next response may have.
+    next: u64,
+}
+
+impl Pipeline<'_> {
+    fn begin(&mut self, counts: Vec<u32>) {
+        self.rounds.push_back(Round {
+            first: (self.fetch)(2 * counts.iter().sum::<u32>() - 1),
+            counts,
+            outcome: None,
+        });
+    }
+
+    fn has_room(&self) -> bool {
+        let counts = self.rounds.iter().flat_map(|round| &round.counts);
+        self.rounds.len() < ROUNDS_MAX && counts.sum::<u32>() < UNDER_WAY_MAX
+    }
+
+    /// Drives all rounds, and yields the oldest one's counts and its first timestamp.
+    fn poll_oldest(&mut self, context: &mut Context<'_>) -> Poll<Result<(Vec<u32>, u64), Status>> {
+        loop {
+            for round in self.rounds.iter_mut().filter(|round| round.outcome.is_none()) {
+                if let Poll::Ready(outcome) = round.first.as_mut().poll(context) {
+                    round.outcome = Some(outcome);
+                }
+            }
+            let Some(first) = self.rounds.front_mut().and_then(|round| round.outcome.take()) else {
+                return Poll::Pending;
+            };
+            let mut counts = Vec::from_iter(self.rounds.drain(..1).flat_map(|round| round.counts));
+            let total = counts.iter().sum();
+            let first = within_a_millisecond(first?, total);
+            if first >= self.next {
+                self.next = first + u64::from(total);
+                return Poll::Ready(Ok((counts, first)));
+            }
+            // The round has overtaken an earlier one, and the Go client stops if a stream's timestamps fall. The later
+            // rounds are fetched again with it, or each would be below its repeated predecessor.
+            counts.extend(self.rounds.drain(..).flat_map(|round| round.counts));
+            // The new round begins after the earlier ones have ended, so only a forced recovery can put it below them.
+            self.next = 0;
+            self.begin(counts);
+        }
+    }
+}
 
 pub(crate) async fn serve(session: &Session, mut inbox: Inbox, outbox: &mut Outbox) -> Result<(), Status> {
     outbox.open()?;
-    while let Some(request) = inbox.next().await? {
-        let map = session.node.map();
-        let (mut counts, mut total, mut arrived) = (Vec::new(), 0, Some(request));
-        while let Some(request) = arrived {
-            let count = count(session, &map, request)?;
-            counts.push(count);
-            total += count;
-            arrived = tokio::select! {
-                biased;
-                next = inbox.next(), if total < ROUND_MAX => next?,
-                () = async {} => None,
-            };
+    let _counted = session.budget.pd_clients().count_stream();
+    let fetch = |count| -> Pending<'_, _> {
+        Box::pin(async move {
+            let timer = Timer::start(session, "Tso");
+            let first = session.number(Call::Timestamps(count)).await;
+            timer.end(if first.is_ok() { Ending::Ok } else { Ending::Failed });
+            first
+        })
+    };
+    let mut pipeline = Pipeline {
+        fetch: &fetch,
+        rounds: VecDeque::new(),
+        next: 0,
+    };
+    // Set after the last request. The earlier ones are answered first, even if that one was invalid.
+    let mut end = None;
+    while end.is_none() || !pipeline.rounds.is_empty() {
+        let has_room = end.is_none() && pipeline.has_room();
+        tokio::select! {
+            biased;
+            oldest = poll_fn(|context| pipeline.poll_oldest(context)) => {
+                respond(&session.node.map(), outbox, oldest?).await?;
+            }
+            request = inbox.next(), if has_room => {
+                let mut counts = Vec::new();
+                end = gather(session, &mut inbox, request, &mut counts).await;
+                if !counts.is_empty() {
+                    pipeline.begin(counts);
+                }
+            }
+            status = outbox.cancelled() => return Err(status),
         }
-        let (timer, round) = (Timer::start(session, "Tso"), Call::Timestamps(2 * total - 1));
-        let first = outbox.unless_cancelled(pin!(session.number(round))).await?;
-        timer.end(if first.is_ok() { Ending::Ok } else { Ending::Failed });
-        let mut next = within_a_millisecond(first?, total);
-        for count in counts {
-            next += u64::from(count);
-            let last = Timestamp {
-                physical: ((next - 1) / PER_MILLISECOND) as i64,
-                logical: ((next - 1) % PER_MILLISECOND) as i64,
-            };
-            let response = TsoResponse {
-                header: header(&map),
-                count,
-                timestamp: Some(last),
-            };
-            outbox.send(encode(&response)).await?;
+    }
+    end.unwrap_or(Ok(()))
+}
+
+/// Adds the counts of a request, and of those that have arrived with it. Returns how the stream ends, if it does.
+async fn gather(
+    session: &Session,
+    inbox: &mut Inbox,
+    mut arrived: Result<Option<Bytes>, Status>,
+    counts: &mut Vec<u32>,
+) -> Option<Result<(), Status>> {
+    let (map, mut total) = (session.node.map(), 0);
+    loop {
+        match arrived.transpose().map(|request| count(session, &map, request?)) {
+            None => return Some(Ok(())),
+            Some(Err(status)) => return Some(Err(status)),
+            Some(Ok(count)) => {
+                counts.push(count);
+                total += count;
+            }
         }
+        arrived = tokio::select! {
+            biased;
+            next = inbox.next(), if total < ROUND_MAX => next,
+            () = async {} => return None,
+        };
+    }
+}
+
+async fn respond(map: &Map, outbox: &mut Outbox, (counts, mut next): (Vec<u32>, u64)) -> Result<(), Status> {
+    for count in counts {
+        next += u64::from(count);
+        let last = Timestamp {
+            physical: ((next - 1) / PER_MILLISECOND) as i64,
+            logical: ((next - 1) % PER_MILLISECOND) as i64,
+        };
+        let response = TsoResponse {
+            header: header(map),
+            count,
+            timestamp: Some(last),
+        };
+        outbox.send(encode(&response)).await?;
     }
     Ok(())
 }
@@ -77,7 +188,49 @@ fn within_a_millisecond(first: u64, count: u32) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Mutex;
+    use std::task::Waker;
+
+    use tokio::sync::oneshot;
+
     use super::*;
+
+    #[test]
+    fn rounds_overlap_and_are_answered_in_order_with_rising_timestamps() {
+        let asked = Mutex::new(VecDeque::new());
+        let fetch = |count| -> Pending<'_, _> {
+            let (answer, answered) = oneshot::channel();
+            asked.lock().unwrap().push_back((count, answer));
+            Box::pin(async move { Ok(answered.await.unwrap()) })
+        };
+        let answer = |nth, first| {
+            let (count, answer) = asked.lock().unwrap().remove(nth).unwrap();
+            _ = answer.send(first);
+            count
+        };
+        let mut pipeline = Pipeline {
+            fetch: &fetch,
+            rounds: VecDeque::new(),
+            next: 0,
+        };
+        (1..=4).for_each(|count| pipeline.begin(vec![count]));
+        let mut oldest = || {
+            pipeline
+                .poll_oldest(&mut Context::from_waker(Waker::noop()))
+                .map(Result::unwrap)
+        };
+        answer(1, 30);
+        assert_eq!(oldest(), Poll::Pending);
+        answer(0, 20);
+        assert_eq!(
+            [oldest(), oldest()],
+            [(vec![1], 20), (vec![2], 30)].map(Poll::Ready)
+        );
+        answer(0, 10);
+        assert_eq!(oldest(), Poll::Pending);
+        assert_eq!(answer(1, 40), 2 * (3 + 4) - 1);
+        assert_eq!(oldest(), Poll::Ready((vec![3, 4], 40)));
+    }
 
     #[test]
     fn a_batch_that_would_cross_a_millisecond_begins_with_the_next() {

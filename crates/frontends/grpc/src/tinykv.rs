@@ -28,7 +28,10 @@ pub(crate) async fn raw_scan(session: &Session, request: pb::RawScanRequest) -> 
     scan::raw_into(RAW_PAIRS_FIELD, session, request).await
 }
 
-pub(crate) async fn prewrite(session: &Session, request: pb::PrewriteRequest) -> Result<(), Error> {
+pub(crate) async fn prewrite(
+    session: &Session,
+    request: pb::PrewriteRequest,
+) -> Result<tikv::PrewriteResponse, Error> {
     let request = tikv::PrewriteRequest {
         context: request.context,
         mutations: request.mutations.into_iter().map(mutation).collect(),

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use quorate_proto::KeySpace::Txn;
 use quorate_proto::ordered::{
-    Assertion, Change, CheckStatus, Guard, KeyRange, LockOptions, Mutation, OrderedAnswer, OrderedRead,
-    OrderedWrite, Prewrite, ReadAt, TxnStatus,
+    Assertion, BATCH_KEYS_MAX, Change, CheckStatus, Guard, KeyRange, LockOptions, Mutation, OnePhase,
+    OrderedAnswer, OrderedRead, OrderedWrite, Prewrite, ReadAt, TxnStatus,
 };
 
 use crate::errors::{Error, lock_info, locked};
@@ -34,13 +34,14 @@ pub(crate) async fn get(session: &Session, request: pb::GetRequest) -> Result<pb
     })
 }
 
-pub(crate) async fn prewrite(session: &Session, request: pb::PrewriteRequest) -> Result<(), Error> {
+pub(crate) async fn prewrite(
+    session: &Session,
+    request: pb::PrewriteRequest,
+) -> Result<pb::PrewriteResponse, Error> {
     // The Go client, which sets min_commit_ts, falls back to two phases when the response has no timestamps. The Rust client
-    // would report a commit that has not happened.
-    if (request.use_async_commit || request.try_one_pc) && request.min_commit_ts == 0 {
-        return Err(Error::invalid(
-            "async commit and one-phase commit are not supported: switch them off",
-        ));
+    // would report an async commit that has not happened.
+    if request.use_async_commit && !request.try_one_pc && request.min_commit_ts == 0 {
+        return Err(Error::invalid("async commit is not supported: switch it off"));
     }
     let mut mutations = Vec::with_capacity(request.mutations.len());
     for (at, mutation) in request.mutations.into_iter().enumerate() {
@@ -90,7 +91,22 @@ pub(crate) async fn prewrite(session: &Session, request: pb::PrewriteRequest) ->
         },
         mutations,
     };
-    write(session, request.context, OrderedWrite::Prewrite(prewrite)).await
+    // A call with more keys is divided among several entries.
+    let call = if request.try_one_pc && prewrite.mutations.len() <= BATCH_KEYS_MAX {
+        OrderedWrite::CommitInOnePhase(OnePhase {
+            max_commit_ts: nonzero(request.max_commit_ts).unwrap_or(u64::MAX),
+            ..prewrite.into()
+        })
+    } else {
+        OrderedWrite::Prewrite(prewrite)
+    };
+    let mut response = pb::PrewriteResponse::default();
+    if let OrderedAnswer::Status(TxnStatus::Committed(commit_ts)) =
+        Scope::new(session, Txn, request.context)?.write(call).await?
+    {
+        response.one_pc_commit_ts = commit_ts;
+    }
+    Ok(response)
 }
 
 pub(crate) async fn commit(session: &Session, request: pb::CommitRequest) -> Result<(), Error> {

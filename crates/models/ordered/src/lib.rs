@@ -25,7 +25,7 @@ use quorate_storage::engine::{EngineError, View};
 pub use backup::BackupCursor;
 use failure::{Failure, Outcome};
 pub use percolator::safe_point::{merge, safe_point, split};
-use percolator::{collect, commit, get, locks, pessimistic, prewrite, resolve, rollback, status};
+use percolator::{collect, commit, get, locks, one_phase, pessimistic, prewrite, resolve, rollback, status};
 pub use rows::key::{decode_key, encode_key};
 pub use rows::layout::{KIND, feature_of_pair, is_row_body, key_of_row, ranges};
 pub use shard::Shard;
@@ -49,7 +49,13 @@ pub fn apply(
             "a refused {} has written",
             write.name()
         );
-        Ok(refusal)
+        match write {
+            // A key that is too long cannot even be looked up.
+            OrderedWrite::CommitInOnePhase(call) if write.check().is_ok() => {
+                Ok(one_phase::earlier_commit(txn, shard, &call.prewrite)?.unwrap_or(refusal))
+            }
+            _ => Ok(refusal),
+        }
     })
 }
 
@@ -84,6 +90,7 @@ fn try_apply(txn: &mut Txn<'_>, shard: Shard<'_>, write: &OrderedWrite) -> Outco
             *bytes_max,
         ),
         OrderedWrite::Prewrite(call) => prewrite::prewrite(txn, shard, call),
+        OrderedWrite::CommitInOnePhase(call) => one_phase::commit(txn, shard, call),
         OrderedWrite::Commit {
             start_ts,
             commit_ts,

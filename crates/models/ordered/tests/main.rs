@@ -8,6 +8,7 @@ mod collection;
 mod differential;
 mod harness;
 mod limits;
+mod one_phase;
 mod optimistic;
 mod pessimistic;
 mod pushing;

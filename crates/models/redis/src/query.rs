@@ -104,9 +104,11 @@ pub fn query_counting(
         Query::Run(run) => run_all(view, spaces, time, 0, run, counts),
         Query::RunIn(run_in) => run_all(view, spaces, time, run_in.database, &run_in.run, counts),
         // The controller answers these.
-        Query::Control(_) | Query::Timestamps { .. } | Query::TxnTimestamps { .. } | Query::LockWait(_) => {
-            Ok(Read::Answer(Answer::Error(CommandError::NotController)))
-        }
+        Query::Control(_)
+        | Query::Timestamps { .. }
+        | Query::TxnTimestamps { .. }
+        | Query::Oracle(_)
+        | Query::LockWait(_) => Ok(Read::Answer(Answer::Error(CommandError::NotController))),
         // The store answers these from a view that it keeps open.
         Query::Rest(_) | Query::Backup(_) | Query::Archive(_) => Ok(Read::Answer(Answer::Nil)),
         // These belong to the ordered data model.

@@ -137,6 +137,7 @@ pub fn keys_of_query(query: &Query) -> &[Bytes] {
         | Query::Control(_)
         | Query::Timestamps { .. }
         | Query::TxnTimestamps { .. }
+        | Query::Oracle(_)
         | Query::LockWait(_)
         | Query::LockSlots(_)
         | Query::Release(_)

@@ -195,13 +195,29 @@ def tinykv_runs_a_transaction_with_its_own_numbers():
 
 
 @check
-def tikv_declines_fast_commits_and_reports_on_locks():
+def tikv_commits_in_one_phase_or_falls_back():
+    start = now()
+    both = [("Put", b"once/1"), ("Put", b"once/2")]
+    commit = prewrite(tikv, start, *both, try_one_pc=True, use_async_commit=True).one_pc_commit_ts
+    assert start < commit < now()
+    assert prewrite(tikv, start, *both, try_one_pc=True).one_pc_commit_ts == commit
+    assert tikv.KvGet(key=b"once/2", version=commit).value == b"ONCE/2"
+    assert tikv.KvGet(key=b"once/2", version=commit - 1).not_found
+    assert prewrite(tikv, start - 1, *both, try_one_pc=True).errors[0].conflict.conflict_ts == start
+    start = now()
+    deletes = [("Del", key) for _, key in both]
+    succeeds(prewrite(tikv, start, *deletes, try_one_pc=True, min_commit_ts=start + 1, max_commit_ts=start))
+    assert tikv.KvGet(key=b"once/2", version=now()).error.locked.lock_version == start
+    succeeds(tikv.KvCommit(keys=[key for _, key in both], start_version=start, commit_version=now()))
+
+
+@check
+def tikv_declines_async_commits_and_reports_on_locks():
     start = now()
     assert tikv.KvCheckTxnStatus(primary_key=b"e", lock_ts=start).error.txn_not_found.start_ts == start
-    for option in ("use_async_commit", "try_one_pc"):
-        assert "not supported" in prewrite(tikv, start, ("Put", b"e"), **{option: True}).errors[0].abort
+    assert "not supported" in prewrite(tikv, start, ("Put", b"e"), use_async_commit=True).errors[0].abort
     assert prewrite(tikv, start, ("Insert", b"a")).errors[0].already_exist.key == b"a"
-    succeeds(prewrite(tikv, start, ("Put", b"e"), use_async_commit=True, try_one_pc=True, min_commit_ts=start + 1))
+    succeeds(prewrite(tikv, start, ("Put", b"e"), use_async_commit=True, min_commit_ts=start + 1))
     assert tikv.KvTxnHeartBeat(primary_lock=b"e", start_version=start, advise_lock_ttl=700_000).lock_ttl == 700_000
     assert tikv.KvCheckTxnStatus(primary_key=b"e", lock_ts=start, current_ts=now()).lock_info.key == b"e"
     other = dict.fromkeys(["start_version", "for_update_ts"], now())

@@ -117,6 +117,8 @@ pub enum Feature {
     DirectedMessages,
     /// A transaction on ordered keys of one shard commits in one log entry.
     OnePhaseCommit,
+    /// The node that needs transaction timestamps confirms the oracle's leader itself.
+    TimestampOffers,
 }
 
 impl Feature {
@@ -172,7 +174,8 @@ impl Feature {
             | Feature::MovableDatabases
             | Feature::Coordinators
             | Feature::DirectedMessages
-            | Feature::OnePhaseCommit => 16,
+            | Feature::OnePhaseCommit
+            | Feature::TimestampOffers => 16,
         }
     }
 }

@@ -40,6 +40,7 @@ mod merge;
 mod messages;
 mod node;
 mod op;
+mod oracle;
 pub mod ordered;
 mod peer;
 mod placement;
@@ -105,6 +106,7 @@ pub use messages::{
 };
 pub use node::{NodeMessage, NodeSnapshotAck, NodeSnapshotChunk};
 pub use op::{ExpireCondition, Op, Ran, Run, RunIn, Split};
+pub use oracle::{OracleAnswer, OracleQuery};
 pub use peer::{
     ForwardBody, Outcome, PeerMessage, RaftEnvelope, Request, Response, SessionRefusal, SnapshotAck,
     SnapshotChunk, SnapshotHeader, SnapshotReport, SnapshotRequest, SnapshotState, StoreHealth, TermAnswer,

@@ -70,6 +70,8 @@ wire! {
             /// How many, 1 to [`TIMESTAMPS_MAX`](crate::TIMESTAMPS_MAX).
             count: u32,
         } = 56,
+        /// The requests by which a node serves [`Query::TxnTimestamps`] in one round trip, for shard 0 only.
+        Oracle(crate::OracleQuery) = 242,
         /// Tells the deadlock detector (shard 0) that a transaction waits for locks. Answers `Waiting` or `Deadlock`
         /// ([`OrderedAnswer`](crate::ordered::OrderedAnswer)).
         LockWait(Box<LockWait>) = 57,
@@ -209,6 +211,7 @@ impl Query {
         match self {
             Query::Ordered(read) => Some(read.feature()),
             Query::LockWait(_) => Some(Feature::TikvTransactions),
+            Query::Oracle(_) => Some(Feature::TimestampOffers),
             Query::RawBackup { .. } => Some(Feature::OrderedKeys),
             Query::Run(_) => Some(Feature::DataTypes),
             Query::TxnTimestamps { .. } => Some(Feature::OrderedKeys),

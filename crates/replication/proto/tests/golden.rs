@@ -218,6 +218,69 @@ fn order_of_messages() {
 }
 
 #[test]
+fn directed_messages_and_one_phase_commits() {
+    use quorate_proto::ordered::{Change, LockOptions, Mutation, OnePhase, OrderedWrite, Prewrite};
+    use quorate_proto::{ForwardBody, OracleQuery, Probe, PubSubMessage, Query, Request, SkippedEntries};
+    let mut g = Gen::new(16);
+    let skipped = SkippedEntries {
+        shard: quorate_storage::ShardId(7),
+        after: (g.term(), g.index()),
+        through: (g.term(), g.index()),
+    };
+    let probe = Probe {
+        worker: 1,
+        sent_us: g.u64(),
+        wants_shards: true,
+        wants_keys: true,
+    };
+    let messages = [
+        PubSubMessage::SubscribersListed,
+        PubSubMessage::Skipped {
+            worker: 2,
+            entries: vec![skipped],
+        },
+        PubSubMessage::ProbeWithPrefixes {
+            probe,
+            prefixes: vec!["user:".into()],
+        },
+    ];
+    let commit = OrderedWrite::CommitInOnePhase(OnePhase {
+        commit_ts: 9,
+        max_commit_ts: 11,
+        prewrite: Prewrite {
+            start_ts: 5,
+            primary: "k".into(),
+            ttl_ms: 3000,
+            for_update_ts: 0,
+            options: LockOptions::default(),
+            mutations: vec![Mutation::new("k", Change::Put("v".into()))],
+        },
+    });
+    let queries = [
+        OracleQuery::Offer { count: 3 },
+        OracleQuery::Term(quorate_storage::StoreId(2)),
+    ];
+    let bodies = queries.map(|query| ForwardBody::Read(Query::Oracle(query)));
+    let requests = bodies.into_iter().chain([commit.into()]).map(|body| {
+        PeerMessage::Request(Request {
+            id: 1,
+            shard: skipped.shard,
+            epoch: quorate_proto::Epoch::default(),
+            timeout_ms: 500,
+            in_order: false,
+            session: None,
+            body,
+        })
+    });
+    let all = messages
+        .map(|message| PeerMessage::PubSub(Box::new(message)))
+        .into_iter()
+        .chain(requests);
+    let named = all.map(|message| ("message".into(), message));
+    check("directed_and_one_phase.hex", &peer_cases(named), decode_peer);
+}
+
+#[test]
 fn commands_of_the_controller() {
     let mut g = Gen::new(32);
     let cases: Vec<_> = (0..CONTROL_COMMANDS * 2)

@@ -188,6 +188,8 @@ counts! {
     OrderedCounts {
         /// Transactions that wrote and committed.
         commits: u64,
+        /// Requests that were answered with a commit in one phase.
+        one_phase: u64,
         /// Reads and scans of transactions.
         reads: u64,
         /// Transactions whose outcome stayed unknown to their client.

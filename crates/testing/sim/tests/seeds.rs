@@ -126,7 +126,7 @@ fn assert_queues_are_judged(summary: &Summary, runs: u64) {
 fn assert_ordered_keys_are_judged(summary: &Summary, runs: u64) {
     let seen = summary.counts.ordered;
     println!("{seen:?}");
-    let common = [seen.commits, seen.reads, seen.raw, seen.splits];
+    let common = [seen.commits, seen.one_phase, seen.reads, seen.raw, seen.splits];
     assert!(common.iter().all(|count| *count > runs / 2), "{seen:?}");
     let rare = [
         seen.unknown,

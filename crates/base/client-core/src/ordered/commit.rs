@@ -3,18 +3,22 @@
 //! Keys are locked in ascending order, one batch after the other, so these transactions can wait for each other without
 //! deadlock. The lowest key is the primary. The client does not know the shards' boundaries: a shard that gets keys of
 //! another one says where to cut the batch.
+//!
+//! A transaction of one batch first asks for a one-phase commit, which succeeds if one shard has all its keys.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Link, Retries, has_code, items, locks, string, timestamp, tuple, txn_command};
+use super::{Link, Retries, has_code, items, locks, number, string, timestamp, tuple, txn_command};
 use crate::resp::Reply;
 use crate::{Effect, Error, Moment, Reason, TransactionId, unexpected};
 
 const BATCH_KEYS: usize = 1024;
 /// The byte limit of a batch, unless it has only one key.
 const BATCH_BYTES: usize = 256 << 10;
+/// An older transaction commits in two phases. This is far below the usual retention of old versions.
+const ONE_PHASE_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// What a transaction does to a key.
 #[derive(Clone, Debug)]
@@ -35,6 +39,8 @@ pub(super) struct Commit<'a, L> {
     renewed: Moment,
     /// Sorted.
     batches: Vec<Batch>,
+    /// Whether a request for a one-phase commit may have succeeded unnoticed, or may still arrive and succeed.
+    may_commit_unasked: bool,
 }
 
 /// The timing of a transaction's locks.
@@ -48,8 +54,12 @@ pub(super) struct LockTiming {
 
 #[derive(Clone, Copy)]
 enum Phase {
+    /// Both phases at once. The shard may do only the first.
+    Both,
     Prewrite,
-    Commit { commit_ts: u64 },
+    Commit {
+        commit_ts: u64,
+    },
     Rollback,
 }
 
@@ -84,17 +94,23 @@ impl<'a, L: Link> Commit<'a, L> {
             timing,
             renewed: link.now(),
             batches,
+            may_commit_unasked: false,
         })
     }
 
     /// Returns the timestamp of the commit.
     pub(super) async fn run(mut self) -> Result<u64, Error> {
-        let commit_ts = match self.prepare().await {
+        let prepared = match self.begin().await {
+            Ok(Some(commit_ts)) => return Ok(commit_ts),
+            Ok(None) => self.prepare().await,
+            Err(error) => Err(error),
+        };
+        let commit_ts = match prepared {
             Ok(commit_ts) => commit_ts,
             Err(error) => return Err(self.abort(error).await),
         };
         match self.send(0, Phase::Commit { commit_ts }).await {
-            Ok(()) => {}
+            Ok(_) => {}
             Err(error) if has_code(&error, "ROLLEDBACK") => return Err(self.abort(error).await),
             // Even a refusal may follow an attempt that has committed.
             Err(error) => return Err(self.undecided(&error)),
@@ -103,9 +119,35 @@ impl<'a, L: Link> Commit<'a, L> {
         Ok(commit_ts)
     }
 
-    /// Locks all keys, and only then takes the timestamp: a reader with a later one finds the lock or the new version.
+    /// Prewrites the first batch, or commits it if it is the only one. Returns the timestamp of such a commit.
+    async fn begin(&mut self) -> Result<Option<u64>, Error> {
+        // A one-phase commit that is refused as too old has an unknown outcome. An old transaction avoids that.
+        let is_young = self.link.now() - self.timing.begun < ONE_PHASE_AGE_MAX;
+        self.may_commit_unasked = self.batches.len() == 1 && is_young;
+        let phase = if self.may_commit_unasked {
+            Phase::Both
+        } else {
+            Phase::Prewrite
+        };
+        let mut result = self.send(0, phase).await;
+        // A cluster of an older release does not know the command.
+        if self.may_commit_unasked && result.as_ref().is_err_and(|error| has_code(error, "ERR")) {
+            result = self.send(0, Phase::Prewrite).await;
+        }
+        match &result {
+            // No shard commits in one phase once the primary key is locked.
+            Ok(_) => self.may_commit_unasked = false,
+            Err(error) => {
+                let is_clean = has_code(error, "CONFLICT") && !self.may_commit_unasked;
+                self.batches.truncate(usize::from(!is_clean));
+            }
+        }
+        result
+    }
+
+    /// Locks the other keys, and only then takes the timestamp: a reader with a later one finds the lock or the new version.
     async fn prepare(&mut self) -> Result<u64, Error> {
-        let mut at = 0;
+        let mut at = 1;
         while at < self.batches.len() {
             if let Err(error) = self.send(at, Phase::Prewrite).await {
                 // A batch that conflicted has taken no locks. Rolling it back would only cause more conflicts for
@@ -120,9 +162,17 @@ impl<'a, L: Link> Commit<'a, L> {
     }
 
     /// Rolls the transaction back. Only this client can commit the primary key, so the outcome is certain even if the
-    /// rollback is lost.
+    /// rollback is lost, unless it has asked for a one-phase commit.
     async fn abort(&mut self, error: Error) -> Error {
-        self.finish(0, Phase::Rollback).await;
+        if !self.may_commit_unasked {
+            self.finish(0, Phase::Rollback).await;
+        } else if let Err(failure) = self.send(0, Phase::Rollback).await {
+            // A user without permission, or a key that is too long, has never reached the shard.
+            let stops_both = |code| has_code(&error, code) && has_code(&failure, code);
+            if !stops_both("NOPERM") && !stops_both("ERR") {
+                return self.undecided(&error);
+            }
+        }
         match error {
             _ if has_code(&error, "CONFLICT") || has_code(&error, "ROLLEDBACK") => {
                 Error::NotApplied(Reason::Conflict)
@@ -152,19 +202,29 @@ impl<'a, L: Link> Commit<'a, L> {
         }
     }
 
-    /// Runs one phase for a batch. Keys that belong to other shards are split off as the next batch.
-    async fn send(&mut self, at: usize, phase: Phase) -> Result<(), Error> {
+    /// Runs one phase for a batch. Keys that belong to other shards are split off as the next batch. Returns the
+    /// timestamp of a one-phase commit.
+    async fn send(&mut self, at: usize, mut phase: Phase) -> Result<Option<u64>, Error> {
         let mut retries = Retries::new(self.link);
         loop {
             match phase {
-                Phase::Prewrite if at == 0 => self.renewed = self.link.now(),
-                Phase::Prewrite => self.keep_alive().await?,
+                Phase::Both | Phase::Prewrite if at == 0 => self.renewed = self.link.now(),
+                Phase::Both | Phase::Prewrite => self.keep_alive().await?,
                 Phase::Commit { .. } | Phase::Rollback => {}
             }
-            let reply = self.link.call(Effect::Read, &self.command(at, phase)).await?;
-            if matches!(reply, Reply::Simple(_)) {
-                return Ok(());
-            }
+            let reply = match (
+                self.link.call(Effect::Read, &self.command(at, phase)).await,
+                phase,
+            ) {
+                (Ok(Reply::Simple(_)), _) => return Ok(None),
+                (Ok(reply @ Reply::Int(_)), Phase::Both) => return number(&reply).map(Some),
+                (Err(error), Phase::Both) if has_code(&error, "CONFLICT") => {
+                    // No earlier attempt has committed, and any that is still on its way meets the same conflict.
+                    self.may_commit_unasked = false;
+                    return Err(error);
+                }
+                (reply, _) => reply?,
+            };
             match tuple(reply)? {
                 [Reply::Simple(kind), locks] if kind == "LOCKED" => {
                     locks::clear(self.link, items(locks)?, &mut retries).await?;
@@ -177,6 +237,9 @@ impl<'a, L: Link> Commit<'a, L> {
                     }
                     let outside = batch.split_off(inside);
                     self.batches.insert(at + 1, outside);
+                    if matches!(phase, Phase::Both) {
+                        phase = Phase::Prewrite;
+                    }
                 }
             }
         }
@@ -207,18 +270,22 @@ impl<'a, L: Link> Commit<'a, L> {
     }
 
     fn command(&self, at: usize, phase: Phase) -> Vec<Bytes> {
-        let mut words = match phase {
-            Phase::Prewrite => [
-                txn_command("PREWRITE", &[self.start_ts, self.ttl_ms()]),
+        let with_primary = |name| {
+            [
+                txn_command(name, &[self.start_ts, self.ttl_ms()]),
                 vec![self.primary()],
             ]
-            .concat(),
+            .concat()
+        };
+        let mut words = match phase {
+            Phase::Both => with_primary("WRITE"),
+            Phase::Prewrite => with_primary("PREWRITE"),
             Phase::Commit { commit_ts } => txn_command("COMMIT", &[self.start_ts, commit_ts]),
             Phase::Rollback => txn_command("ROLLBACK", &[self.start_ts]),
         };
         for (key, change) in self.batches[at].iter().cloned() {
             match change {
-                _ if !matches!(phase, Phase::Prewrite) => words.push(key),
+                _ if !matches!(phase, Phase::Both | Phase::Prewrite) => words.push(key),
                 Change::Put(value) => words.extend(["PUT".into(), key, value]),
                 Change::Delete => words.extend(["DEL".into(), key]),
                 Change::Lock => words.extend(["LOCK".into(), key]),
@@ -264,6 +331,77 @@ mod tests {
 
         fn patience(&self) -> Duration {
             Duration::MAX
+        }
+    }
+
+    /// A mock cluster that expects these commands in their order, and gives each its reply.
+    struct Scripted(Mutex<Vec<(&'static str, Result<Reply, Error>)>>);
+
+    impl Link for &Scripted {
+        async fn call(&self, _: Effect, words: &[Bytes]) -> Result<Reply, Error> {
+            let (name, reply) = self.0.lock().unwrap().remove(0);
+            assert_eq!(words[1], name);
+            reply
+        }
+
+        async fn sleep(&self, _: Duration) {}
+
+        fn now(&self) -> Moment {
+            Moment::ZERO
+        }
+
+        fn patience(&self) -> Duration {
+            Duration::MAX
+        }
+    }
+
+    #[test]
+    fn a_small_commit_tries_one_phase_and_reports_an_abort_only_if_it_is_certain() {
+        let refused = |name, text: &str| (name, Err(Error::Refused(crate::ServerError::new(text.into()))));
+        let ok = |name| (name, Ok(Reply::Simple("OK".into())));
+        let lost = |name| (name, Err(Error::Unavailable(Reason::NoTime)));
+        let number = |name| (name, Ok(Reply::Int(9)));
+        let outside = (
+            "WRITE",
+            Ok(Reply::Array(vec![
+                Reply::Simple("OUTSIDE".into()),
+                Reply::Bulk("b".into()),
+            ])),
+        );
+        let prewritten = [ok("PREWRITE"), number("TIMESTAMP"), ok("COMMIT")];
+        for (script, expected) in [
+            (vec![number("WRITE")], "Ok(9)"),
+            (vec![ok("WRITE"), number("TIMESTAMP"), ok("COMMIT")], "Ok(9)"),
+            (
+                [&[refused("WRITE", "ERR unknown subcommand")], &prewritten[..]].concat(),
+                "Ok(9)",
+            ),
+            (
+                [&[outside, ok("PREWRITE")], &prewritten[..], &[ok("COMMIT")]].concat(),
+                "Ok(9)",
+            ),
+            (vec![refused("WRITE", "CONFLICT")], "Err(NotApplied(Conflict))"),
+            (vec![lost("WRITE"), ok("ROLLBACK")], "Err(NotApplied(NoTime))"),
+            (vec![lost("WRITE"), lost("ROLLBACK")], "Err(Unknown"),
+            (
+                vec![lost("WRITE"), refused("ROLLBACK", "COMMITTED")],
+                "Err(Unknown",
+            ),
+            (
+                vec![refused("WRITE", "NOPERM"), refused("ROLLBACK", "NOPERM")],
+                "Err(Refused",
+            ),
+        ] {
+            let link = &Scripted(Mutex::new(script));
+            let timing = LockTiming {
+                begun: Moment::ZERO,
+                ttl: Duration::from_secs(3),
+            };
+            let changes = ["a", "b"].map(|key| (key.into(), Change::Delete));
+            let commit = std::pin::pin!(Commit::new(&link, 5, timing, changes).unwrap().run());
+            let result = format!("{:?}", commit.poll(&mut Context::from_waker(Waker::noop())));
+            assert!(result.starts_with(&format!("Ready({expected}")), "{result}");
+            assert!(link.0.lock().unwrap().is_empty(), "{result}");
         }
     }
 

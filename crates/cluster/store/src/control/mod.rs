@@ -11,6 +11,7 @@
 //! | `orders` | issues the schedulers' orders, and carries them out on a shard's leader |
 //! | `survey` | measures the sizes of shards |
 //! | `collector` | drives MVCC garbage collection, on the controller's leader |
+//! | `timestamps` | fetches transaction timestamps for this worker's clients |
 //! | `key_spaces` | requests the creation of on-demand key spaces |
 //! | `switching` | raises the cluster version after a rolling upgrade, or holds it |
 //! | `atomic` | distributes the setting that makes multi-slot writes atomic |
@@ -27,6 +28,7 @@ pub(crate) mod sent;
 mod state;
 pub(crate) mod survey;
 mod switching;
+pub(crate) mod timestamps;
 
 pub(crate) use state::Control;
 pub use switching::UpgradeObstacles;

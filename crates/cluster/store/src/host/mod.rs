@@ -181,6 +181,16 @@ impl Host {
         }
     }
 
+    /// Reports an outcome to this worker's driver, or to the part of the store that has made the request.
+    #[inline]
+    pub(crate) fn reply(&mut self, id: RequestId, outcome: ClientOutcome) {
+        if id.is_own() {
+            self.actions.own_reply(id, outcome);
+        } else {
+            self.out.replies.push((id, outcome));
+        }
+    }
+
     /// Reports an outcome to a worker's driver (the server or the simulator).
     pub(crate) fn reply_at(&mut self, (worker, id): (usize, RequestId), outcome: ClientOutcome) {
         if worker == self.worker().number {

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use quorate_model_redis as kv;
 use quorate_proto::ordered::OrderedRead;
-use quorate_proto::{ArchiveQuery, Command, Feature, ForwardBody, Manage, Op, Query};
+use quorate_proto::{ArchiveQuery, Command, Feature, ForwardBody, Manage, Op, OracleQuery, Query};
 use quorate_request::{Address, KeySpace};
 use quorate_storage::StoreId;
 use siphasher::sip::SipHasher13;
@@ -117,9 +117,10 @@ pub(crate) fn address_of_body(body: &ForwardBody) -> Option<Address> {
 #[inline]
 pub(crate) fn named_store(body: &ForwardBody) -> Option<StoreId> {
     match body {
-        ForwardBody::Read(Query::Archive(
-            ArchiveQuery::LogAt { store, .. } | ArchiveQuery::EndedLog { store, .. },
-        )) => Some(*store),
+        ForwardBody::Read(
+            Query::Archive(ArchiveQuery::LogAt { store, .. } | ArchiveQuery::EndedLog { store, .. })
+            | Query::Oracle(OracleQuery::Term(store)),
+        ) => Some(*store),
         _ => None,
     }
 }
@@ -163,7 +164,7 @@ pub(crate) fn slot_of_answer(body: &ForwardBody) -> Option<u16> {
 /// Whether a request is a read that can be deferred if its answer is too long.
 #[inline]
 pub(crate) fn may_be_limited(body: &ForwardBody) -> bool {
-    matches!(body, ForwardBody::Read(query) if !matches!(query, Query::Backup(_) | Query::RawBackup { .. } | Query::Archive(_)))
+    matches!(body, ForwardBody::Read(query) if !matches!(query, Query::Backup(_) | Query::RawBackup { .. } | Query::Archive(_) | Query::TxnTimestamps { .. }))
 }
 
 /// A hash that the repeats of a write share (S4).

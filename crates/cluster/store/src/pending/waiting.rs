@@ -1,6 +1,6 @@
 //! The rules for requests that wait at a shard: when they time out, and what they are told if they cannot go on.
 //!
-//! A request can wait in five components. Each keeps the order that it needs, but none has rules of its own:
+//! A request can wait in six components. Each keeps the order that it needs, but none has rules of its own:
 //!
 //! | component | the request waits for |
 //! | --- | --- |
@@ -8,6 +8,7 @@
 //! | `quorate_member::Reads` | a quorum to confirm the leader (read index), or an index to be applied |
 //! | `store::read_queue` | a job that reads its rows, or an earlier read of its connection |
 //! | `store::follower_reads` | the leader's read index |
+//! | `store::one_phase` | the timestamp of a one-phase commit |
 //! | `model::coordinator` | a cross-shard batch |
 //!
 //! [`Timeouts`] says when a wait is over, and [`Interruption::outcome`] what the request is told. A request that is not

@@ -480,11 +480,7 @@ impl Requests {
     /// Reports the outcome of a request.
     pub(super) fn reply(&mut self, host: &mut Host, id: RequestId, outcome: ClientOutcome) {
         self.under_way = self.under_way.saturating_sub(1);
-        if id.is_own() {
-            host.actions.own_reply(id, outcome);
-        } else {
-            host.out.replies.push((id, outcome));
-        }
+        host.reply(id, outcome);
     }
 
     /// Takes a peer's response to a forward.

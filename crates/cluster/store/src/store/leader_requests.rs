@@ -15,7 +15,7 @@ use crate::error::StoreError;
 use crate::membership::manage::manage;
 use crate::model::{self, Admission};
 use crate::pending::routed::AnswerLimit;
-use crate::pending::waiters::{NewWrite, PendingRead, Waiter};
+use crate::pending::waiters::{NewWrite, PendingRead, QueuedWrite, Waiter};
 use crate::pending::waiting::Waiting;
 use crate::requests::ForLeader;
 use crate::time::Times;
@@ -35,6 +35,12 @@ impl Store {
             )
         {
             return Ok(());
+        }
+        if matches!(request.body, ForwardBody::Read(Query::TxnTimestamps { .. })) {
+            return match self.take_for_round(times, request) {
+                Some(request) => self.route_all(times, vec![request]),
+                None => Ok(()),
+            };
         }
         if let Some(served) = self.services.serve_here(&request.body, times.mono_us) {
             let deadline_us = times.mono_us.saturating_add(u64::from(request.timeout_ms) * 1000);
@@ -78,7 +84,9 @@ impl Store {
             request,
         };
         match body {
-            ForwardBody::Write(op) => self.lead_write(times, at, op, session, write(waiter, request)),
+            ForwardBody::Write(op) => {
+                self.lead_write(times, at, in_order, op, session, write(waiter, request))
+            }
             ForwardBody::Manage(command) => {
                 let write = write(waiter, request);
                 manage(&mut self.host, &mut self.shards, times, at, &command, write)
@@ -101,11 +109,17 @@ impl Store {
                     replica.take_archive_read(&mut self.host, times, read);
                     return self.serve_applied(times, at);
                 }
+                if let Query::Oracle(query) = read.query {
+                    return self.answer_for_round(times, at, query, read);
+                }
                 let must_wait = replica.intercepts_read(&read.query, in_order);
                 read.is_wait_optional = !must_wait && replica.has_queued_write(&read.query);
                 if must_wait || read.is_wait_optional {
                     replica.enqueue(&mut self.host, Waiting::Read(read));
                     return Ok(());
+                }
+                if !self.one_phase.is_empty() {
+                    return self.lead_read_past_marks(times, at, read);
                 }
                 self.lead_read(times, at, in_order, read)
             }
@@ -117,6 +131,7 @@ impl Store {
         &mut self,
         times: Times,
         at: usize,
+        in_order: bool,
         mut op: Op,
         session: Option<Session>,
         write: NewWrite,
@@ -170,6 +185,16 @@ impl Store {
         if op == Op::Flush && replica.is_changing_span() {
             self.refuse_flush(write);
             return Ok(());
+        }
+        if matches!(op, Op::Ordered(_)) {
+            let write = QueuedWrite {
+                op,
+                session,
+                write,
+                since_us: times.mono_us,
+                version: replica.descriptor().epoch.version,
+            };
+            return self.lead_ordered_write(times, at, in_order, write);
         }
         self.services.complete(&mut op);
         replica.take_or_queue_write(host, times, op, session, write);

@@ -18,6 +18,8 @@
 //! | `fast_path` | serves requests that have nothing to wait for, without routing them |
 //! | `follower_reads` | serves reads as a follower |
 //! | `read_queue` | serves confirmed reads, long and cold ones by jobs |
+//! | `one_phase` | commits transactions on ordered keys in one phase |
+//! | `oracle` | fetches and offers transaction timestamps |
 //! | `parts` | the components that serving a read borrows from the store |
 //! | `rounds` | takes the requests that a sequencer releases, and has the driver run scripts |
 //! | `jobs` | delivers the results of background jobs |
@@ -49,7 +51,9 @@ mod limited_reads;
 mod log_gc;
 mod may_stop;
 mod merges;
+mod one_phase;
 mod open;
+mod oracle;
 mod parts;
 mod peers;
 mod pubsub;
@@ -78,6 +82,7 @@ use crate::api::{ClientOutcome, RequestId, Requester};
 use crate::control::Control;
 use crate::control::orders::take_order;
 use crate::control::survey::Survey;
+use crate::control::timestamps::Timestamps;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
@@ -102,6 +107,7 @@ use crate::store::apply_queue::ApplyQueue;
 use crate::store::follower_reads::FollowerReads;
 use crate::store::hibernation::Hibernation;
 use crate::store::in_doubt::InDoubt;
+use crate::store::one_phase::OnePhaseCommits;
 use crate::store::parts::Parts;
 use crate::store::read_queue::ReadQueue;
 use crate::store::worker_sync::WorkerSync;
@@ -118,6 +124,8 @@ pub struct Store {
     follower_reads: FollowerReads,
     read_queue: ReadQueue,
     in_doubt: InDoubt,
+    one_phase: OnePhaseCommits,
+    timestamps: Timestamps,
     snapshots: Snapshots,
     control: Control,
     coordinator: Coordinators,
@@ -376,6 +384,11 @@ impl Store {
                     })?;
                 }
                 Requester::CodeCache => self.services.code_cache.renewed(reply.0, &reply.1),
+                Requester::Timestamps => {
+                    let requests = self.timestamps.answered(host, shards, times, reply.0, &reply.1);
+                    self.route_all(times, requests)?;
+                }
+                Requester::OnePhase => self.take_commit_timestamp(times, reply.0, &reply.1)?,
                 Requester::ControllerClient => self.take_controller_answer(times, reply)?,
             }
         }
@@ -456,6 +469,7 @@ impl Store {
             || self.to_apply.has_work(&self.host.options)
             || self.requests.has_ready()
             || self.follower_reads.has_new()
+            || self.timestamps.has_new()
             || self.coordinator.is_due()
     }
 
@@ -497,14 +511,14 @@ impl Store {
     /// Requests of this node's clients that are not answered yet.
     #[must_use]
     pub fn under_way(&self) -> usize {
-        self.requests.under_way()
+        self.requests.under_way() + self.timestamps.waiting()
     }
 
     /// Whether a stopping node may exit: no other store could take over a shard that it leads, and no request waits for
     /// an answer.
     #[must_use]
     pub fn is_drained(&self) -> bool {
-        self.requests.under_way() == 0
+        self.under_way() == 0
             && !self.shards.iter().any(Replica::has_writes)
             && !self.leads()
             && !self.services.pubsub.receipts.withholds_answers()
@@ -525,6 +539,8 @@ impl Store {
         let (mut parts, queue, _) = self.parts();
         queue.shut_down(&mut parts);
         self.abandon_withheld_answers();
+        self.one_phase.shut_down(&mut self.host);
+        self.abandon_timestamps();
         for at in 0..self.shards.len() {
             self.shards[at].give_up_writes(&mut self.host, UnknownReason::ShuttingDown);
             self.interrupt_replica(at, Interruption::Shutdown);

@@ -16,6 +16,7 @@ use super::in_doubt::InDoubt;
 use super::worker_sync::WorkerSync;
 use crate::control::Control;
 use crate::control::survey::Survey;
+use crate::control::timestamps::Timestamps;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
@@ -38,6 +39,7 @@ use crate::requests::{Requests, spread};
 use crate::shards::Shards;
 use crate::shared::Shared;
 use crate::snapshots::Snapshots;
+use crate::store::one_phase::OnePhaseCommits;
 use crate::time::{SteadyClock, Times};
 use crate::users::UserCopy;
 use crate::workers::division::{WORKERS_MAX, Worker};
@@ -140,6 +142,8 @@ impl Store {
                 follower_reads: FollowerReads::default(),
                 read_queue: Default::default(),
                 in_doubt: InDoubt::default(),
+                one_phase: OnePhaseCommits::default(),
+                timestamps: Timestamps::default(),
                 to_apply: Default::default(),
                 buffers: Buffers::new(),
             };

@@ -58,6 +58,9 @@ impl Store {
         self.assemble()?;
         let (mut parts, queue, _) = self.parts();
         queue.tick(&mut parts, times)?;
+        self.tick_one_phase(times)?;
+        let late = self.timestamps.tick(times);
+        self.route_all(times, late)?;
         self.tick_coordinator(times);
         self.end_late_withheld_answers(times);
         // Drain the queues first, so that requests that came back at their deadline are ended below.

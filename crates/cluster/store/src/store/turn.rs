@@ -28,6 +28,10 @@ impl Store {
                 self.client(times, request)?;
             }
         }
+        if self.timestamps.has_new() {
+            let queries = self.timestamps.begin(&self.host, &self.shards);
+            self.route_all(times, queries)?;
+        }
         if self.coordinator.is_due() {
             self.coordinate(times)?;
         }

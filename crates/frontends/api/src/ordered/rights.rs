@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use quorate_acl::{Denial, Request, Rights, User};
-use quorate_proto::ordered::{Change, KeyRange, OrderedRead, OrderedWrite};
+use quorate_proto::ordered::{Change, KeyRange, OnePhase, OrderedRead, OrderedWrite};
 use quorate_proto::{ControlCommand, ForwardBody, Op, Query, SafePointCommand};
 
 use super::Call;
@@ -47,7 +47,7 @@ pub fn authorize_write(user: &User, write: &OrderedWrite) -> Result<(), Forbidde
         Write::RawCompareAndSwap { key, value, .. } => on_all("get").and(on_key(value.is_none(), key)),
         Write::RawDeleteRange { .. } | Write::DestroyRange { .. } => on_all("del"),
         // A client that meets one of these locks may write a rollback at the primary key.
-        Write::Prewrite(prewrite) => {
+        Write::Prewrite(prewrite) | Write::CommitInOnePhase(OnePhase { prewrite, .. }) => {
             on_key(false, &prewrite.primary)?;
             let mut mutations = prewrite.mutations.iter();
             mutations.try_for_each(|mutation| on_key(mutation.change == Change::Delete, &mutation.key))

@@ -126,11 +126,11 @@ table! {
         1 context: CONTEXT;
         2 mutations: Nested(kvrpcpb::Mutation::FIELDS);
         3 primary_lock, 4 start_version, 5 lock_ttl, 8 txn_size, 9 for_update_ts, 10 min_commit_ts,
-        11 use_async_commit, 13 try_one_pc: Served;
+        11 use_async_commit, 13 try_one_pc, 14 max_commit_ts: Served;
         7 pessimistic_actions: Only(&[0, 1, 2], "this pessimistic action is unknown");
         15 assertion_level: Only(&[0, 1, 2], "this assertion level is unknown");
         6 skip_constraint_check: Harmless("conflicts are always checked");
-        12 secondaries, 14 max_commit_ts: Harmless("the response tells the client to commit in two phases");
+        12 secondaries: Harmless("the response declines async commit");
         16 for_update_ts_constraints: Refused(FAIR_LOCKING);
         100 txn_file_chunks: TXN_FILE;
     }
@@ -145,7 +145,7 @@ table! {
         1 context: CONTEXT;
         2 primary_key, 3 lock_ts, 4 caller_start_ts, 5 current_ts, 6 rollback_if_not_exist,
         8 resolving_pessimistic_lock: Served;
-        7 force_sync_commit: Harmless("every transaction commits in two phases");
+        7 force_sync_commit: Harmless("there is no async commit");
         9 verify_is_primary: Harmless("the primary key is always verified");
         100 is_txn_file: TXN_FILE;
     }

@@ -602,6 +602,8 @@ pub(crate) struct PrewriteRequest {
     pub(crate) use_async_commit: bool,
     #[prost(bool, tag = "13")]
     pub(crate) try_one_pc: bool,
+    #[prost(uint64, tag = "14")]
+    pub(crate) max_commit_ts: u64,
     #[prost(int32, tag = "15")]
     pub(crate) assertion_level: i32,
 }

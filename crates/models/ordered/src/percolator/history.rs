@@ -240,6 +240,22 @@ impl<'k> History<'k> {
         let Some(lock) = self.take_lock(txn) else {
             unreachable!("only a lock is committed");
         };
+        self.record_commit(txn, lock, commit_ts);
+    }
+
+    /// Like [`Self::lock`] followed by [`Self::commit`], but the lock is never stored.
+    pub(super) fn commit_unlocked(mut self, txn: &mut Txn<'_>, lock: Lock, commit_ts: u64) {
+        if let Some(old) = self.take_lock(txn) {
+            assert_eq!(
+                (old.start_ts, old.kind),
+                (lock.start_ts, LockKind::Pessimistic),
+                "a lock is passed over"
+            );
+        }
+        self.record_commit(txn, lock, commit_ts);
+    }
+
+    fn record_commit(mut self, txn: &mut Txn<'_>, lock: Lock, commit_ts: u64) {
         let start_ts = lock.start_ts;
         // Another transaction may have committed here since this one started, if this one is pessimistic. Then
         // `ending_of` would not find the new version, so a mark is needed too.

@@ -59,6 +59,8 @@
 //!
 //! A [pessimistic] transaction additionally locks keys as it goes, so that its prewrite cannot conflict.
 //!
+//! A transaction whose keys are all in one shard needs no locks: it can commit [in one phase](one_phase).
+//!
 //! # Passing a live transaction
 //!
 //! A prewrite may give its locks a `min_commit_ts`. The status check of a reader at 50 then raises that of `x` above 50,
@@ -95,8 +97,8 @@
 //!
 //! # Not implemented
 //!
-//! One-phase commit and async commit, which need a record of reads; and queues of waiters, so whoever meets a lock
-//! backs off and retries. A shard sees only a part of the waits, so deadlocks are left to the controller.
+//! Async commit, which needs a record of reads; and queues of waiters, so whoever meets a lock backs off and retries.
+//! A shard sees only a part of the waits, so deadlocks are left to the controller.
 //!
 //! Codes such as D1 name rules in `docs/internals/rules.md`.
 
@@ -105,6 +107,7 @@ pub(crate) mod commit;
 pub(crate) mod get;
 mod history;
 pub(crate) mod locks;
+pub(crate) mod one_phase;
 pub(crate) mod pessimistic;
 pub(crate) mod prewrite;
 pub(crate) mod resolve;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use quorate_model_common::Txn;
 use quorate_proto::ordered::{
     Assertion, Change, Guard, LockKind, Mutation, OrderedAnswer, OrderedError, Prewrite,
@@ -14,46 +15,75 @@ use crate::Shard;
 use crate::failure::{Failure, Outcome, all_pass};
 use crate::rows::record::{Lock, Value};
 
+/// A prewrite that has passed its checks, and has written nothing yet.
+pub(super) struct Checked<'a> {
+    call: &'a Prewrite,
+    mutations: BTreeMap<&'a Bytes, &'a Mutation>,
+    /// The keys that the transaction has not prewritten before.
+    pub(super) histories: Vec<History<'a>>,
+}
+
 pub(crate) fn prewrite(txn: &mut Txn<'_>, shard: Shard<'_>, call: &Prewrite) -> Outcome {
-    check_timestamp(call.start_ts)?;
-    // Below the safe point, conflicting versions may have been garbage collected.
-    safe_point::check(txn, shard, call.start_ts)?;
-    let mut mutations = BTreeMap::new();
-    for mutation in &call.mutations {
-        mutations.insert(&mutation.key, mutation);
-    }
-    let mut histories = History::load_all(txn, shard.space, mutations.keys().copied())?;
-    histories.retain(|history| !history.is_prewritten_by(call.start_ts));
-    all_pass(
-        histories
-            .iter()
-            .map(|history| check_mutation(txn, history, call, mutations[history.key])),
-    )?;
-    // Assertions come last: a conflict or another transaction's lock may be the reason why one is wrong.
-    for history in &histories {
-        check_assertion(history, mutations[history.key].assertion)?;
-    }
-    for history in histories {
-        let (kind, value) = match &mutations[history.key].change {
-            Change::Put(value) | Change::Insert(value) => {
-                (LockKind::Put, history.put_value(txn, call.start_ts, value))
-            }
-            Change::Delete => (LockKind::Delete, Value::None),
-            Change::Lock => (LockKind::Lock, Value::None),
-            Change::CheckAbsent => continue,
-        };
-        let lock = Lock {
-            options: call.options,
-            kind,
-            start_ts: call.start_ts,
-            ttl_ms: call.ttl_ms,
-            for_update_ts: call.for_update_ts,
-            primary: call.primary.clone(),
-            value,
-        };
-        history.lock(txn, lock);
-    }
+    Checked::new(txn, shard, call)?.write(txn, History::lock);
     Ok(OrderedAnswer::Done)
+}
+
+impl<'a> Checked<'a> {
+    pub(super) fn new(txn: &Txn<'_>, shard: Shard<'_>, call: &'a Prewrite) -> Outcome<Self> {
+        check_timestamp(call.start_ts)?;
+        // Below the safe point, conflicting versions may have been garbage collected.
+        safe_point::check(txn, shard, call.start_ts)?;
+        let mut mutations = BTreeMap::new();
+        for mutation in &call.mutations {
+            mutations.insert(&mutation.key, mutation);
+        }
+        let mut histories = History::load_all(txn, shard.space, mutations.keys().copied())?;
+        histories.retain(|history| !history.is_prewritten_by(call.start_ts));
+        all_pass(
+            histories
+                .iter()
+                .map(|history| check_mutation(txn, history, call, mutations[history.key])),
+        )?;
+        // Assertions come last: a conflict or another transaction's lock may be the reason why one is wrong.
+        for history in &histories {
+            check_assertion(history, mutations[history.key].assertion)?;
+        }
+        Ok(Self {
+            call,
+            mutations,
+            histories,
+        })
+    }
+
+    /// Whether the transaction has prewritten one of the keys before.
+    pub(super) fn is_repeat(&self) -> bool {
+        self.histories.len() < self.mutations.len()
+    }
+
+    /// Stores the new values, and passes each key with its new lock to `finish`.
+    pub(super) fn write(self, txn: &mut Txn<'_>, finish: impl Fn(History<'a>, &mut Txn<'_>, Lock)) {
+        let call = self.call;
+        for history in self.histories {
+            let (kind, value) = match &self.mutations[history.key].change {
+                Change::Put(value) | Change::Insert(value) => {
+                    (LockKind::Put, history.put_value(txn, call.start_ts, value))
+                }
+                Change::Delete => (LockKind::Delete, Value::None),
+                Change::Lock => (LockKind::Lock, Value::None),
+                Change::CheckAbsent => continue,
+            };
+            let lock = Lock {
+                options: call.options,
+                kind,
+                start_ts: call.start_ts,
+                ttl_ms: call.ttl_ms,
+                for_update_ts: call.for_update_ts,
+                primary: call.primary.clone(),
+                value,
+            };
+            finish(history, txn, lock);
+        }
+    }
 }
 
 fn check_mutation(

@@ -85,6 +85,7 @@ fn the_page_has_what_is_declared() {
     draw!(Moment, Record);
     crate::ArchiveAnswer::draw(&mut page);
     crate::ArchiveState::draw(&mut page);
+    crate::OracleAnswer::draw(&mut page);
     crate::SafePoint::draw(&mut page);
     crate::ordered::OrderedPiece::draw(&mut page);
     let text = concat!(

@@ -5,7 +5,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use super::{KeyRange, OrderedError, OrderedRead, OrderedWrite};
+use super::{KeyRange, OnePhase, OrderedError, OrderedRead, OrderedWrite};
 use crate::codec::wire;
 
 /// The longest key. A range bound may have one byte more, so that it can be the successor of any key.
@@ -91,7 +91,9 @@ impl OrderedWrite {
 
     fn primary_bytes(&self) -> usize {
         match self {
-            Self::Prewrite(prewrite) => prewrite.primary.len(),
+            Self::Prewrite(prewrite) | Self::CommitInOnePhase(OnePhase { prewrite, .. }) => {
+                prewrite.primary.len()
+            }
             Self::PessimisticLock(lock) => lock.primary.len(),
             _ => 0,
         }

@@ -20,11 +20,13 @@ pub use range::KeyRange;
 pub use read::{Column, OrderedRead, ReadAt, Scan};
 pub use wait::{LockWait, Ticket, WaitEdge};
 pub use write::{
-    Assertion, Change, CheckStatus, Guard, LockOptions, Mutation, OrderedWrite, PessimisticLock, Prewrite,
+    Assertion, Change, CheckStatus, Guard, LockOptions, Mutation, OnePhase, OrderedWrite, PessimisticLock,
+    Prewrite,
 };
 
 use bytes::Bytes;
 
+use crate::OracleAnswer;
 use crate::codec::{DecodeError, Reader, Wire, only};
 
 macro_rules! encoded_alone {
@@ -46,4 +48,10 @@ macro_rules! encoded_alone {
     )+};
 }
 
-encoded_alone!(OrderedWrite, OrderedRead, OrderedAnswer, OrderedPiece);
+encoded_alone!(
+    OrderedWrite,
+    OrderedRead,
+    OrderedAnswer,
+    OrderedPiece,
+    OracleAnswer
+);

@@ -131,6 +131,21 @@ wire! {
             /// The keys to search.
             range: KeyRange,
         } = 16,
+        /// Prewrites and commits all keys of a transaction at once. Answers `Status`, which is `Committed`, also to a
+        /// repeat. Answers `Done` if it could only prewrite them, and the client must go on with the second phase.
+        CommitInOnePhase(OnePhase) = 242,
+    }
+
+    /// See [`OrderedWrite::CommitInOnePhase`].
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct OnePhase {
+        /// The commit timestamp. The shard's leader sets it just before it proposes the write, whatever the client has
+        /// sent. With 0 the keys are only prewritten.
+        pub commit_ts: u64 as Fixed,
+        /// The keys are only prewritten if the commit timestamp is above this, or below the prewrite's `min_commit_ts`.
+        pub max_commit_ts: u64 as Fixed,
+        /// All changes of the transaction.
+        pub prewrite: Prewrite,
     }
 
     /// See [`OrderedWrite::Prewrite`].
@@ -263,6 +278,7 @@ impl OrderedWrite {
             Self::RawCompareAndSwap { .. } => "raw compare and swap",
             Self::Prewrite { .. } => "prewrite",
             Self::Commit { .. } => "commit",
+            Self::CommitInOnePhase(_) => "one-phase commit",
             Self::Rollback { .. } => "rollback",
             Self::CheckStatus { .. } => "check status",
             Self::Resolve { .. } => "resolve",
@@ -282,6 +298,7 @@ impl OrderedWrite {
     pub fn feature(&self) -> Feature {
         let asserts = |mutation: &Mutation| mutation.assertion != Assertion::None;
         match self {
+            Self::CommitInOnePhase(_) => Feature::OnePhaseCommit,
             Self::Prewrite(call)
                 if call.options != LockOptions::default() || call.mutations.iter().any(asserts) =>
             {
@@ -307,7 +324,9 @@ impl OrderedWrite {
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
         (0..).map_while(move |at: usize| match self {
             Self::RawWrite { changes, .. } => changes.get(at).map(|(key, _)| key),
-            Self::Prewrite(prewrite) => prewrite.mutations.get(at).map(|mutation| &mutation.key),
+            Self::Prewrite(prewrite) | Self::CommitInOnePhase(OnePhase { prewrite, .. }) => {
+                prewrite.mutations.get(at).map(|mutation| &mutation.key)
+            }
             Self::PessimisticLock(lock) => lock.keys.get(at).map(|(key, _)| key),
             Self::Commit { keys, .. }
             | Self::Rollback { keys, .. }
@@ -331,10 +350,12 @@ impl OrderedWrite {
             Self::RawCompareAndSwap { expected, value, .. } => {
                 [expected.as_ref(), value.as_ref()].get(at).copied()
             }
-            Self::Prewrite(prewrite) => prewrite.mutations.get(at).map(|mutation| match &mutation.change {
-                Change::Put(value) | Change::Insert(value) => Some(value),
-                Change::Delete | Change::Lock | Change::CheckAbsent => None,
-            }),
+            Self::Prewrite(prewrite) | Self::CommitInOnePhase(OnePhase { prewrite, .. }) => {
+                prewrite.mutations.get(at).map(|mutation| match &mutation.change {
+                    Change::Put(value) | Change::Insert(value) => Some(value),
+                    Change::Delete | Change::Lock | Change::CheckAbsent => None,
+                })
+            }
             _ => None,
         });
         values.flatten()
@@ -381,6 +402,16 @@ impl OrderedWrite {
 impl From<OrderedWrite> for ForwardBody {
     fn from(write: OrderedWrite) -> Self {
         Self::Write(Op::Ordered(Box::new(write)))
+    }
+}
+
+impl From<Prewrite> for OnePhase {
+    fn from(prewrite: Prewrite) -> Self {
+        Self {
+            commit_ts: 0,
+            max_commit_ts: u64::MAX,
+            prewrite,
+        }
     }
 }
 

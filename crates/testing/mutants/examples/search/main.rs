@@ -66,6 +66,9 @@ mod lost_majority;
 mod member;
 #[path = "../../../sim/tests/lab/merges.rs"]
 mod merges;
+#[path = "../../../sim/tests/lab/one_phase.rs"]
+#[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
+mod one_phase;
 #[path = "../../../../frontends/resp/tests/own_answers.rs"]
 mod own_answers;
 #[path = "../../../../raft/tests/safety/properties.rs"]
@@ -203,8 +206,8 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             3 => workers::use_an_old_worker_link(),
             _ => log_set::crash_at_each_step(),
         }),
-        "bad-disks" | "batches" | "databases" | "key-spaces" | "locks" | "merges" | "recovery" | "scenes"
-        | "schedulers" | "sizes" | "timing" | "zones" => {
+        "bad-disks" | "batches" | "databases" | "key-spaces" | "locks" | "merges" | "one-phase"
+        | "recovery" | "scenes" | "schedulers" | "sizes" | "timing" | "zones" => {
             let mut result = Ok(());
             component(&mut || {
                 result = match seed % 4 {
@@ -219,6 +222,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
                     _ if suite == "key-spaces" => key_spaces::run(seed),
                     _ if suite == "merges" => merges::SCENES[seed as usize % merges::SCENES.len()](seed),
                     _ if suite == "locks" => locks::run(seed),
+                    _ if suite == "one-phase" => one_phase::run(seed),
                     _ if suite == "databases" => databases::run(seed),
                     _ if suite == "zones" => zones::run(seed),
                     0 => left_behind::run(seed, &Judged::default()),
@@ -279,7 +283,7 @@ fn seeds(options: &Options, suite: &str) -> u64 {
         "batches" => 2 * batches::all().len() as u64,
         "holds" => store_scenes().len() as u64,
         "key-spaces" => 64,
-        "locks" => 12,
+        "locks" | "one-phase" => 12,
         "merges" => 4 * merges::SCENES.len() as u64,
         _ => 400,
     })

@@ -22,6 +22,7 @@ mod links;
 mod listeners;
 mod merges;
 mod message_order;
+mod one_phase;
 mod one_shard;
 mod ordered;
 mod panics;
@@ -58,6 +59,7 @@ mod zones;
 /// - `locks`: pushed commits, rollbacks without keys and deadlocks, `crates/testing/sim/tests/lab/locks.rs`
 /// - `log`: the Raft log on a disk that loses power, `crates/replication/storage/tests/log_power_loss.rs`
 /// - `merges`: two shards merge, with a fault at each step, `crates/testing/sim/tests/lab/merges.rs`
+/// - `one-phase`: late timestamps of one-phase commits, and a deposed oracle, `crates/testing/sim/tests/lab/one_phase.rs`
 /// - `recovery`: shards that lost their majority for ever, `crates/testing/sim/tests/lab/lost_majority.rs` and `left_behind.rs`
 /// - `restores`: archives of generated histories, restored to many times, `crates/archive/tests/replay`
 /// - `scenes`: races of scripts, waits, messages and watches, `crates/testing/sim/tests/queues`
@@ -68,7 +70,7 @@ mod zones;
 /// - `timing`: a node with other timing than the rest, `crates/testing/sim/tests/timing.rs`
 /// - `workers`: a store's workers and their logs, `crates/testing/sim/tests/workers.rs` and `crates/replication/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/testing/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 22] = [
+pub const COMPONENT_SUITES: [&str; 23] = [
     "bad-disks",
     "archiver",
     "batches",
@@ -81,6 +83,7 @@ pub const COMPONENT_SUITES: [&str; 22] = [
     "locks",
     "log",
     "merges",
+    "one-phase",
     "recovery",
     "restores",
     "scenes",
@@ -135,6 +138,8 @@ pub fn mutants() -> Vec<Mutant> {
         strings::MUTANTS,
         users::MUTANTS,
         ordered::MUTANTS,
+        one_phase::MUTANTS,
+        directed::MUTANTS,
         queues::MUTANTS,
         listeners::MUTANTS,
         merges::MUTANTS,

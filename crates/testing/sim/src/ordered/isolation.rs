@@ -26,7 +26,7 @@ pub(super) struct Record {
     pub(super) writes: Writes,
     /// The keys that the transaction wrote or locked.
     pub(super) claimed: BTreeSet<Bytes>,
-    /// The timestamp with which the transaction tried to commit.
+    /// The timestamp with which the transaction tried to commit, or with which a shard committed it in one phase.
     pub(super) commit_ts: Option<u64>,
     pub(super) told: Told,
 }

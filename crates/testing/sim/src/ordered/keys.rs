@@ -27,6 +27,11 @@ pub(super) fn any_key(rng: &mut Rng) -> Bytes {
     KEYS[rng.below(KEYS.len() as u64) as usize].into()
 }
 
+/// One of the last keys, which are the most likely to share a shard with the receipts.
+pub(super) fn last_key(rng: &mut Rng) -> Bytes {
+    KEYS[KEYS.len() - 1 - usize::from(rng.one_in(4))].into()
+}
+
 /// What a read asks for.
 #[derive(Clone, Debug)]
 pub(super) struct Wanted {

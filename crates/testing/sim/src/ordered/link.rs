@@ -11,13 +11,13 @@ use bytes::Bytes;
 use quorate_client_core::ordered::Link;
 use quorate_client_core::resp::{Reply, decode};
 use quorate_client_core::{Effect, Error, Moment, Reason, ServerError};
-use quorate_proto::ordered::OrderedWrite;
+use quorate_proto::ordered::{OnePhase, OrderedAnswer, OrderedWrite, TxnStatus};
 use quorate_proto::{Answer, ForwardBody, Op};
 use quorate_resp::ordered::{reply_of, request_of};
 use quorate_store::ClientOutcome;
 
 use super::isolation::Record;
-use super::keys::{Wanted, any_key};
+use super::keys::{Wanted, any_key, last_key};
 use super::waits::Waits;
 use crate::counts::OrderedCounts;
 use crate::linearizability::{History, Unit};
@@ -43,6 +43,8 @@ pub(super) enum Action {
 pub(super) struct Shared {
     pub(super) now_us: u64,
     pub(super) is_healing: bool,
+    /// Whether some node has switched to a version with one-phase commits.
+    pub(super) has_one_phase: bool,
     /// The result for the program that is being resumed.
     pub(super) outcome: Option<ClientOutcome>,
     pub(super) actions: Vec<Action>,
@@ -73,6 +75,7 @@ impl SimLink {
         let shared = Shared {
             now_us: 0,
             is_healing: false,
+            has_one_phase: false,
             outcome: None,
             actions: Vec::new(),
             transactions: BTreeMap::new(),
@@ -119,6 +122,12 @@ impl SimLink {
         any_key(&mut self.shared().rng)
     }
 
+    /// Chooses how a transaction draws its keys. Some stay within a shard, so that they can commit in one phase.
+    pub(super) fn key_source(&self) -> impl Fn() -> Bytes {
+        let draw = if self.one_in(3) { last_key } else { any_key };
+        move || draw(&mut self.shared().rng)
+    }
+
     pub(super) fn any_range(&self) -> Wanted {
         Wanted::any(&mut self.shared().rng)
     }
@@ -148,7 +157,10 @@ impl SimLink {
         let until = self.now() + RETRY_FOR;
         while is_alive {
             match self.wait(Action::Ask(body.clone())).await {
-                ClientOutcome::Done(answer) => return Ok(answer),
+                ClientOutcome::Done(answer) => {
+                    self.note_one_phase(body, &answer);
+                    return Ok(answer);
+                }
                 ClientOutcome::Unknown(_) if effect != Effect::Read => {
                     return Err(Error::Unknown {
                         reason: Reason::NoTime,
@@ -171,6 +183,22 @@ impl SimLink {
             && let Some(record) = self.shared().transactions.get_mut(&start_ts)
         {
             record.commit_ts = Some(commit_ts);
+        }
+    }
+
+    /// Records the commit timestamp that a shard has chosen.
+    fn note_one_phase(&self, body: &ForwardBody, answer: &Answer) {
+        if let Some(call) = one_phase(body)
+            && let Answer::Ordered(answer) = answer
+            && let OrderedAnswer::Status(TxnStatus::Committed(commit_ts)) = **answer
+        {
+            let mut shared = self.shared();
+            shared.counts.one_phase += 1;
+            shared
+                .transactions
+                .entry(call.prewrite.start_ts)
+                .or_default()
+                .commit_ts = Some(commit_ts);
         }
     }
 
@@ -205,9 +233,22 @@ impl SimLink {
     }
 }
 
+fn one_phase(body: &ForwardBody) -> Option<&OnePhase> {
+    match body {
+        ForwardBody::Write(Op::Ordered(write)) => match &**write {
+            OrderedWrite::CommitInOnePhase(call) => Some(call),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
 impl Link for SimLink {
     async fn call(&self, effect: Effect, words: &[Bytes]) -> Result<Reply, Error> {
         let body = request_of(words).unwrap_or_else(|| panic!("a node refuses {words:?}"));
+        if one_phase(&body).is_some() && !self.shared().has_one_phase {
+            return Err(Error::Refused(ServerError::new("ERR unknown subcommand".into())));
+        }
         let answer = self.ask(effect, &body).await?;
         match decode(&reply_of(&body, &answer)) {
             Ok(Some((Reply::Error(text), _))) => Err(Error::Refused(ServerError::new(text))),

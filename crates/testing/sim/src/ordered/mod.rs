@@ -121,6 +121,10 @@ impl Ordered {
             let mut shared = self.link.shared();
             (shared.now_us, shared.is_healing, shared.outcome) =
                 (cluster.sim.now_us, cluster.sim.is_healing, Some(outcome));
+            shared.has_one_phase |= cluster
+                .nodes
+                .iter()
+                .any(|node| node.knows(Feature::OnePhaseCommit));
         }
         if let Some(running) = &mut self.programs[at]
             && let Poll::Ready(result) = running.as_mut().poll(&mut Context::from_waker(Waker::noop()))

@@ -8,10 +8,12 @@ use quorate_client_core::Effect;
 use quorate_client_core::ordered::Txn;
 use quorate_proto::ordered::{
     Change, CheckStatus, Found, Guard, KeyRange, LockInfo, LockKind, LockOptions, LockWait, Mutation,
-    OrderedAnswer, OrderedError, OrderedRead, OrderedWrite, PessimisticLock, Prewrite, ReadAt, TxnStatus,
+    OnePhase, OrderedAnswer, OrderedError, OrderedRead, OrderedWrite, PessimisticLock, Prewrite, ReadAt,
+    TxnStatus,
 };
 use quorate_proto::{Answer, ForwardBody, Query};
 
+use super::isolation::Told;
 use super::keys::Wanted;
 use super::link::SimLink;
 use super::transactions::RecordHandle;
@@ -22,13 +24,14 @@ const CONTENDED: [&str; 3] = ["y/0", "y/1", "y/2"];
 /// The contenders all begin a transaction at each multiple of this time.
 const ROUND_US: u64 = 2_000_000;
 
-/// A pessimistic transaction that writes up to two keys, and may prewrite the primary key last.
+/// A pessimistic transaction that writes up to two keys, and may commit in one phase or prewrite the primary key last.
 pub(super) async fn pessimistic(link: &SimLink) -> Option<()> {
     let begun_us = link.now_us();
     let (start_ts, for_update_ts) = (timestamp(link).await?, timestamp(link).await?);
     let handle = RecordHandle::begin(link, begun_us, start_ts);
     handle.change(|record| record.snapshot_ts = for_update_ts);
-    let mut keys = vec![link.any_key(), link.any_key()];
+    let next_key = link.key_source();
+    let mut keys = vec![next_key(), next_key()];
     keys.dedup();
     let (primary, value) = (keys[0].clone(), Bytes::from(start_ts.to_string()));
     let locker = Locker {
@@ -53,25 +56,41 @@ pub(super) async fn pessimistic(link: &SimLink) -> Option<()> {
             txn_size: 1,
         },
     };
-    for key in [handle.receipt()].iter().chain(keys.iter().rev()) {
-        let guard = if keys.contains(key) {
+    let mutation = |key: &Bytes| Mutation {
+        guard: if keys.contains(key) {
             Guard::Locked
         } else {
             Guard::SinceForUpdate
+        },
+        ..Mutation::new(key.clone(), Change::Put(value.clone()))
+    };
+    let mut mutations = Vec::from_iter([handle.receipt()].iter().chain(keys.iter().rev()).map(mutation));
+    let prewrite = |mutations| Prewrite {
+        start_ts,
+        primary: primary.clone(),
+        ttl_ms: locker.ttl_ms,
+        for_update_ts,
+        options,
+        mutations,
+    };
+    if link.one_in(2) && link.shared().has_one_phase {
+        let call = OnePhase {
+            max_commit_ts: if link.one_in(4) { for_update_ts } else { u64::MAX },
+            ..prewrite(mutations.clone()).into()
         };
-        let mutation = Mutation {
-            guard,
-            ..Mutation::new(key.clone(), Change::Put(value.clone()))
-        };
-        let prewrite = Prewrite {
-            start_ts,
-            primary: primary.clone(),
-            ttl_ms: locker.ttl_ms,
-            for_update_ts,
-            options,
-            mutations: vec![mutation],
-        };
-        ask(link, OrderedWrite::Prewrite(prewrite))
+        // A copy of the request may commit whenever it arrives.
+        handle.change(|record| record.told = Told::Unknown);
+        match ask(link, OrderedWrite::CommitInOnePhase(call)).await? {
+            OrderedAnswer::Status(_) => {
+                handle.ended(Some(true));
+                return Some(());
+            }
+            OrderedAnswer::Done => mutations.clear(),
+            _ => {}
+        }
+    }
+    for mutation in mutations {
+        ask(link, OrderedWrite::Prewrite(prewrite(vec![mutation])))
             .await
             .filter(|answer| *answer == OrderedAnswer::Done)?;
     }

@@ -1,12 +1,14 @@
 //! The client programs for transactional keys: optimistic transactions, reads of old snapshots, and
 //! backups that hold back MVCC garbage collection.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_client_core::ordered::{Pair, Range, Transaction, Txn};
 use quorate_client_core::{Effect, Error, Reason};
-use quorate_proto::{SafePointCommand, TIMESTAMP_COUNT_BITS};
+use quorate_proto::ordered::{Found, OrderedAnswer, OrderedRead, ReadAt};
+use quorate_proto::{Answer, SafePointCommand, TIMESTAMP_COUNT_BITS};
 
 use super::isolation::{self, Read, Record, Told};
 use super::keys::{KEYS, Wanted};
@@ -29,8 +31,9 @@ pub(super) async fn optimistic(link: &SimLink) -> Result<(), Violation> {
     let (begun_us, mut last) = (link.now_us(), None);
     let work = async |transaction: &mut Transaction<SimLink>| {
         let handle = *last.insert(RecordHandle::begin(link, begun_us, transaction.start_ts()));
+        let next_key = link.key_source();
         for step in 0..=link.below(6) {
-            handle.any_step(transaction, step).await?;
+            handle.any_step(transaction, step, next_key()).await?;
         }
         if handle.change(|record| !record.claimed.is_empty()) {
             transaction.put(handle.receipt(), "");
@@ -106,10 +109,11 @@ pub(super) async fn last(link: SimLink) -> Result<(), Violation> {
     let snapshot = Txn::new(link.clone()).snapshot(handle.start_ts);
     let receipts = retry(&link, async || snapshot.range(Range::prefix(RECEIPTS)).await.ok()).await;
     let start_ts = |(key, _): &Pair| String::from_utf8_lossy(&key[RECEIPTS.len()..]).parse().ok();
-    isolation::check(
-        &link.shared().transactions,
-        &receipts.iter().filter_map(start_ts).collect(),
-    )?;
+    let receipts = BTreeSet::from_iter(receipts.iter().filter_map(start_ts));
+    for start_ts in receipts.iter().copied() {
+        RecordHandle { start_ts, ..handle }.learn_commit_ts().await;
+    }
+    isolation::check(&link.shared().transactions, &receipts)?;
     link.shared().counts.commits += receipts.len() as u64;
     link.shared().waits.check()?;
     // A delayed request to hold a snapshot may have arrived after its release.
@@ -181,8 +185,34 @@ impl<'a> RecordHandle<'a> {
         format!("{RECEIPTS}{}", self.start_ts).into()
     }
 
-    async fn any_step(self, transaction: &mut Transaction<SimLink>, step: u64) -> Result<(), Error> {
-        let key = self.link.any_key();
+    /// Reads the commit timestamp from the receipt, if the answer to a one-phase commit was lost.
+    async fn learn_commit_ts(self) {
+        if self.change(|record| record.commit_ts.is_some()) || !self.link.shared().has_one_phase {
+            return;
+        }
+        let read = OrderedRead::Get {
+            at: ReadAt {
+                wants_commit_ts: true,
+                ..u64::MAX.into()
+            },
+            keys: vec![self.receipt()],
+        };
+        let body = read.into();
+        let answer = retry(self.link, async || self.link.ask(Effect::Read, &body).await.ok()).await;
+        if let Answer::Ordered(answer) = answer
+            && let OrderedAnswer::Values(values) = *answer
+            && let [Found::Version { commit_ts, .. }] = values[..]
+        {
+            self.change(|record| record.commit_ts = Some(commit_ts));
+        }
+    }
+
+    async fn any_step(
+        self,
+        transaction: &mut Transaction<SimLink>,
+        step: u64,
+        key: Bytes,
+    ) -> Result<(), Error> {
         match self.link.below(12) {
             0..3 => {
                 let found = transaction.get(&key).await?;

@@ -23,7 +23,7 @@ const PATIENCE_US: u64 = 60 * SECOND;
 pub(super) const COLUMN: Column = Column::Default;
 const KEYS: u64 = 40;
 
-macro_rules! scenes {
+macro_rules! scene_tests {
     ($($scene:ident),+ $(,)?) => {
         /// Two seeds in a row have the same scene, with one worker and with three.
         #[allow(dead_code, reason = "the search for mutants calls it")]
@@ -40,8 +40,9 @@ macro_rules! scenes {
         }
     };
 }
+pub(super) use scene_tests;
 
-scenes!(
+scene_tests!(
     a_key_space_begins_once,
     splits_and_moves_lose_no_key,
     a_scan_crosses_a_split_and_a_move,
@@ -348,7 +349,7 @@ pub(super) fn split(space: KeySpace, n: u64) -> ForwardBody {
     ForwardBody::Manage(Manage::SplitAt(Address::from_key(space, &key(n))))
 }
 
-fn send(world: &mut World, via: usize, body: ForwardBody) -> RequestId {
+pub(super) fn send(world: &mut World, via: usize, body: ForwardBody) -> RequestId {
     let target = match body {
         ForwardBody::Write(Op::Control(_))
         | ForwardBody::Read(Query::Timestamps { .. } | Query::TxnTimestamps { .. } | Query::LockWait(_)) => {
@@ -360,7 +361,7 @@ fn send(world: &mut World, via: usize, body: ForwardBody) -> RequestId {
 }
 
 /// The answer to a request, if it gets one.
-fn outcome(world: &mut World, id: RequestId) -> Result<Option<Answer>, Violation> {
+pub(super) fn outcome(world: &mut World, id: RequestId) -> Result<Option<Answer>, Violation> {
     world.wait_until("a request ends", PATIENCE_US, |world| world.told(id).is_some())?;
     Ok(match world.told(id) {
         Some(ClientOutcome::Done(answer)) => Some(answer.clone()),

@@ -39,6 +39,7 @@ mod lost_majority;
 mod many_keys;
 mod merges;
 mod moves;
+mod one_phase;
 mod recovery;
 mod repairs;
 mod schedulers;

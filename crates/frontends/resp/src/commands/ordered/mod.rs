@@ -124,12 +124,24 @@ commands! {
     "txn|unlock" "start:int update:int name..." => run {
         arity: -5, flags: "write noscript", since: "1.0.0", complexity: "O(M log N) for M keys", order: Plain,
     }
+
+    /// Commit a transaction whose keys are in one region, in one phase
+    "txn|write" "start:int milliseconds:int primary change(put(PUT name value) | DEL deleted | LOCK locked)..." => run {
+        arity: -7, flags: "write noscript", since: "1.0.0", complexity: "O(M log N) for M keys", order: Plain,
+    }
 }
 
 fn run(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     let body = body(args)?;
     let checked = match &body {
         ForwardBody::Read(Query::Ordered(read)) => read.check(),
+        ForwardBody::Write(Op::Ordered(write))
+            if write.feature() == Feature::OnePhaseCommit && !ctx.node.knows(Feature::OnePhaseCommit) =>
+        {
+            return Err(Failure::Fixed(
+                "ERR TXN WRITE needs version 16 of the cluster; upgrade all nodes, or use TXN PREWRITE",
+            ));
+        }
         ForwardBody::Write(Op::Ordered(write)) => write.check(),
         ForwardBody::Write(_) => {
             session.audit(args);

@@ -83,15 +83,8 @@ fn txn(name: &[u8], words: &mut Words<'_>) -> Result<ForwardBody, Failure> {
 fn txn_write(name: &[u8], words: &mut Words<'_>) -> Result<OrderedWrite, Failure> {
     let start_ts = words.number()?;
     Ok(match name {
-        b"prewrite" => OrderedWrite::Prewrite(Prewrite {
-            start_ts,
-            ttl_ms: words.number()?,
-            primary: words.next()?,
-            for_update_ts: 0,
-            // Without a `min_commit_ts` no reader pushes these locks, so a commit never needs a second timestamp.
-            options: LockOptions::default(),
-            mutations: words.mutations()?,
-        }),
+        b"prewrite" => OrderedWrite::Prewrite(words.prewrite(start_ts)?),
+        b"write" => OrderedWrite::CommitInOnePhase(words.prewrite(start_ts)?.into()),
         b"heartbeat" => OrderedWrite::Heartbeat {
             start_ts,
             ttl_ms: words.number()?,
@@ -206,6 +199,18 @@ impl Words<'_> {
             end => KeyRange::new(start, end.unwrap_or_default()),
         };
         Ok((scan, column))
+    }
+
+    fn prewrite(&mut self, start_ts: u64) -> Result<Prewrite, Failure> {
+        Ok(Prewrite {
+            start_ts,
+            ttl_ms: self.number()?,
+            primary: self.next()?,
+            for_update_ts: 0,
+            // Without a `min_commit_ts` no reader pushes these locks, so a commit never needs a second timestamp.
+            options: LockOptions::default(),
+            mutations: self.mutations()?,
+        })
     }
 
     fn mutations(&mut self) -> Result<Vec<Mutation>, Failure> {

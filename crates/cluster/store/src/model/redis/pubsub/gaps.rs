@@ -41,7 +41,7 @@ impl Gaps {
 
     /// Records entries that had no subscriber here, if nothing before them is missing. Returns whether that is so.
     pub(super) fn bridge(&mut self, run: SkippedEntries) -> bool {
-        let known = self.0.entry(run.shard).or_default();
+        let known = self.known.entry(run.shard).or_default();
         let follows = run.after <= *known;
         if follows {
             *known = run.through.max(*known);
