@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::pin::pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -61,14 +62,18 @@ impl Pipeline<'_> {
         self.rounds.len() < ROUNDS_MAX && counts.sum::<u32>() < UNDER_WAY_MAX
     }
 
+    fn drive(&mut self, context: &mut Context<'_>) {
+        for round in self.rounds.iter_mut().filter(|round| round.outcome.is_none()) {
+            if let Poll::Ready(outcome) = round.first.as_mut().poll(context) {
+                round.outcome = Some(outcome);
+            }
+        }
+    }
+
     /// Drives all rounds, and yields the oldest one's counts and its first timestamp.
     fn poll_oldest(&mut self, context: &mut Context<'_>) -> Poll<Result<(Vec<u32>, u64), Status>> {
         loop {
-            for round in self.rounds.iter_mut().filter(|round| round.outcome.is_none()) {
-                if let Poll::Ready(outcome) = round.first.as_mut().poll(context) {
-                    round.outcome = Some(outcome);
-                }
-            }
+            self.drive(context);
             let Some(first) = self.rounds.front_mut().and_then(|round| round.outcome.take()) else {
                 return Poll::Pending;
             };
@@ -112,7 +117,15 @@ pub(crate) async fn serve(session: &Session, mut inbox: Inbox, outbox: &mut Outb
         tokio::select! {
             biased;
             oldest = poll_fn(|context| pipeline.poll_oldest(context)) => {
-                respond(&session.node.map(), outbox, oldest?).await?;
+                let map = session.node.map();
+                let mut responding = pin!(respond(&map, outbox, oldest?));
+                // A round holds one of the node's permits for calls until it is polled to its end. A client that does not
+                // read its responses must not keep those.
+                poll_fn(|context| {
+                    pipeline.drive(context);
+                    responding.as_mut().poll(context)
+                })
+                .await?;
             }
             request = inbox.next(), if has_room => {
                 let mut counts = Vec::new();
