@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_proto::Op;
 use quorate_proto::ordered::{
-    Change, CheckStatus, KeyRange, LockInfo, LockKind, OrderedAnswer, OrderedError, OrderedRead,
+    Change, CheckStatus, KeyRange, LockInfo, LockKind, OnePhase, OrderedAnswer, OrderedError, OrderedRead,
     OrderedWrite, TxnStatus,
 };
 use quorate_request::KeySpace;
@@ -106,7 +106,11 @@ fn open_transactions(shards: &Shards, window: &Spool, replay: &Replay) -> Result
         }
     }
     visit_writes(window, replay, |is_within, write| {
-        if let (false, OrderedWrite::Prewrite(prewrite)) = (is_within, write) {
+        if let (
+            false,
+            OrderedWrite::Prewrite(prewrite) | OrderedWrite::CommitInOnePhase(OnePhase { prewrite, .. }),
+        ) = (is_within, write)
+        {
             // A client may repeat a prewrite at any later time, so the keys must say whether this one is needed.
             for mutation in prewrite
                 .mutations

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use quorate_api::Done;
 use quorate_api::ordered::{Call, ReadFrom};
 use quorate_proto::ordered::{
-    BATCH_KEYS_MAX, Found, KeyRange, Limit, OrderedAnswer, OrderedError, OrderedRead, OrderedWrite,
+    BATCH_KEYS_MAX, Found, KeyRange, Limit, OnePhase, OrderedAnswer, OrderedError, OrderedRead, OrderedWrite,
     PessimisticLock, ReadAt,
 };
 use quorate_proto::{Answer, KeySpace};
@@ -132,7 +132,11 @@ impl<'a> Scope<'a> {
         let subject = subject(&write);
         let is_commit = matches!(
             write,
-            OrderedWrite::Commit { .. } | OrderedWrite::CommitInOnePhase(_)
+            OrderedWrite::Commit { .. }
+                | OrderedWrite::CommitInOnePhase(OnePhase {
+                    max_commit_ts: 1..,
+                    ..
+                })
         );
         let call = |write| self.session.node.call(Call::Write(write));
         let answer = match with_short_answer(&write) {

@@ -40,7 +40,7 @@ pub(crate) async fn prewrite(
         lock_ttl: request.lock_ttl,
         ..Default::default()
     };
-    txn::prewrite(session, request).await
+    txn::prewrite_keys(session, request, false).await
 }
 
 fn mutation(pb::Mutation { op, key, value }: pb::Mutation) -> tikv::Mutation {

@@ -38,6 +38,17 @@ pub(crate) async fn prewrite(
     session: &Session,
     request: pb::PrewriteRequest,
 ) -> Result<pb::PrewriteResponse, Error> {
+    // After a split, a client repeats an unanswered one-phase commit as plain prewrites. They must succeed if it has
+    // committed, or the application would run the transaction again.
+    prewrite_keys(session, request, true).await
+}
+
+/// Prewrites, or commits in one phase. Unless it `may_have_committed`, a transaction conflicts with its own commit.
+pub(crate) async fn prewrite_keys(
+    session: &Session,
+    request: pb::PrewriteRequest,
+    may_have_committed: bool,
+) -> Result<pb::PrewriteResponse, Error> {
     // The Go client, which sets min_commit_ts, falls back to two phases when the response has no timestamps. The Rust client
     // would report an async commit that has not happened.
     if request.use_async_commit && !request.try_one_pc && request.min_commit_ts == 0 {
@@ -92,9 +103,10 @@ pub(crate) async fn prewrite(
         mutations,
     };
     // A call with more keys is divided among several entries.
-    let call = if request.try_one_pc && prewrite.mutations.len() <= BATCH_KEYS_MAX {
+    let call = if may_have_committed && prewrite.mutations.len() <= BATCH_KEYS_MAX {
+        let max_commit_ts = nonzero(request.max_commit_ts).unwrap_or(u64::MAX);
         OrderedWrite::CommitInOnePhase(OnePhase {
-            max_commit_ts: nonzero(request.max_commit_ts).unwrap_or(u64::MAX),
+            max_commit_ts: if request.try_one_pc { max_commit_ts } else { 0 },
             ..prewrite.into()
         })
     } else {
@@ -103,6 +115,7 @@ pub(crate) async fn prewrite(
     let mut response = pb::PrewriteResponse::default();
     if let OrderedAnswer::Status(TxnStatus::Committed(commit_ts)) =
         Scope::new(session, Txn, request.context)?.write(call).await?
+        && request.try_one_pc
     {
         response.one_pc_commit_ts = commit_ts;
     }

@@ -60,6 +60,10 @@ fn a_repeat_gets_the_first_timestamp_after_later_writes_and_a_split() {
     for half in [&mut region, &mut other] {
         half.only_answers(at_once("ash=A oak=A", 1, 0), committed(2));
     }
+    other.only_answers(
+        at_once_with("oak=A", 1, 0, |call| call.max_commit_ts = 0),
+        committed(2),
+    );
 }
 
 #[test]

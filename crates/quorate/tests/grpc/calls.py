@@ -201,6 +201,9 @@ def tikv_commits_in_one_phase_or_falls_back():
     commit = prewrite(tikv, start, *both, try_one_pc=True, use_async_commit=True).one_pc_commit_ts
     assert start < commit < now()
     assert prewrite(tikv, start, *both, try_one_pc=True).one_pc_commit_ts == commit
+    # After a split, the client repeats it region by region and in two phases.
+    succeeds(prewrite(tikv, start, both[1], primary_lock=b"once/1"))
+    succeeds(tikv.KvCommit(keys=[b"once/2"], start_version=start, commit_version=now()))
     assert tikv.KvGet(key=b"once/2", version=commit).value == b"ONCE/2"
     assert tikv.KvGet(key=b"once/2", version=commit - 1).not_found
     assert prewrite(tikv, start - 1, *both, try_one_pc=True).errors[0].conflict.conflict_ts == start

@@ -189,9 +189,9 @@ impl Store {
                     .iter()
                     .map(|mutation| mutation.key.clone()),
             );
-            // A transaction with keys of other shards will be refused, so it needs no timestamp.
+            // A write that only prewrites needs no timestamp, nor does one that will be refused for keys of other shards.
             let own = KeyRange::new(span.start_key().to_vec(), span.end_key().to_vec());
-            if keys.iter().all(|key| own.contains(key)) {
+            if call.max_commit_ts > 0 && keys.iter().all(|key| own.contains(key)) {
                 all.requests_sent += 1;
                 awaits = Some(Requester::OnePhase.id(all.requests_sent));
             }

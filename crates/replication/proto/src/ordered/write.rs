@@ -143,6 +143,7 @@ wire! {
         /// sent. With 0 the keys are only prewritten.
         pub commit_ts: u64 as Fixed,
         /// The keys are only prewritten if the commit timestamp is above this, or below the prewrite's `min_commit_ts`.
+        /// With 0 the write is a prewrite that differs only in its answer to a transaction that has committed.
         pub max_commit_ts: u64 as Fixed,
         /// All changes of the transaction.
         pub prewrite: Prewrite,
