@@ -33,6 +33,8 @@ struct Steps {
     finishes: Vec<(BatchId, At)>,
     /// For each shard that has no state yet, the splits that may create it.
     splits: BTreeMap<ShardId, Vec<At>>,
+    /// For each shard that has no state yet, the two that are merged into it.
+    merges: BTreeMap<ShardId, (ShardId, ShardId)>,
 }
 
 impl Steps {
@@ -41,6 +43,10 @@ impl Steps {
         for coordinator in replay.shards().filter(|shard| shard.span.is_coordinator()) {
             steps.committed.extend(replay.decisions(coordinator.shard)?);
         }
+        let merges = (window.merges().iter()).filter(|merge| replay.applied(merge.merged).is_none());
+        steps
+            .merges
+            .extend(merges.map(|merge| (merge.merged, merge.ended)));
         for shard in window.shards() {
             window.visit(shard, |index, op| {
                 let at = (shard, index);
@@ -78,14 +84,17 @@ impl Steps {
     }
 
     /// The entries in the cut that must be left out: the Finishes of absent batches, and all entries of a shard whose
-    /// split is left out.
+    /// split or merge is left out.
     fn unfounded(&self, cut: &Cut) -> Vec<At> {
         let (is_absent, has) = (self.absent_from(cut), |(shard, index): &At| {
             cut.has(*shard, *index)
         });
         let finishes = self.finishes.iter().filter(|(batch, _)| is_absent(batch));
         let children = self.splits.iter().filter(|(_, splits)| !splits.iter().any(has));
+        let merged = (self.merges.iter())
+            .filter(|(_, (left, right))| !cut.has_all_of(*left) || !cut.has_all_of(*right));
         (finishes.map(|(_, at)| *at))
+            .chain(merged.map(|(merged, _)| (*merged, Index(0))))
             .chain(children.map(|(child, _)| (*child, Index(0))))
             .filter(has)
             .collect()

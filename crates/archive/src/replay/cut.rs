@@ -65,6 +65,11 @@ impl Cut {
         self.0.get(&shard).is_some_and(|end| index < *end)
     }
 
+    /// Whether nothing of this shard is left out.
+    pub(super) fn has_all_of(&self, shard: ShardId) -> bool {
+        self.0.get(&shard) == Some(&NO_END)
+    }
+
     /// Leaves out this entry and all later ones of its shard.
     pub(super) fn end_before(&mut self, shard: ShardId, index: Index) {
         self.0.entry(shard).and_modify(|end| *end = index.min(*end));

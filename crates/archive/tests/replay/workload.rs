@@ -169,7 +169,7 @@ impl Workload {
                 KeySpace::Txn,
                 format!("t{account}").as_bytes(),
             ));
-        } else if self.batch.is_none() {
+        } else if self.batches.iter().all(Option::is_none) {
             self.world
                 .merge(&Address::hashed(format!("r{account}").as_bytes()));
         }

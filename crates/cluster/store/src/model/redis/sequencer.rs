@@ -19,6 +19,7 @@
 //!
 //! Codes such as O4 name rules in `docs/internals/rules.md`.
 
+use quorate_model_redis::cross_shard::locks::may_use_undeclared_keys;
 use quorate_model_redis::scripts::scripted;
 use quorate_model_redis::watches::Watches;
 use quorate_model_redis::{key_of_query, slots_of_query};
@@ -152,16 +153,15 @@ impl Sequencer {
     /// in its own answer, or with that of the read before it.
     #[inline]
     pub(super) fn would_tear(&self, read: &PendingRead, applied: Index) -> bool {
-        let has_several_keys =
-            matches!(&read.query, Query::Run(run) if run.keys.len() + run.watched.len() > 1);
-        (has_several_keys || read.in_order && key_of_query(&read.query).is_some())
-            && self
-                .locks
-                .ahead_of(&read.query, applied)
-                .is_some_and(|granted_at| {
-                    let written = self.logged_slots.last_write_of(slots_of_query(&read.query));
-                    written.is_none_or(|written| written > granted_at)
-                })
+        let Some(granted_at) = self.locks.ahead_of(&read.query, applied) else {
+            return false;
+        };
+        let has_several_keys = matches!(&read.query, Query::Run(run)
+            if run.keys.len() + run.watched.len() > 1 || may_use_undeclared_keys(run));
+        (has_several_keys || read.in_order && key_of_query(&read.query).is_some()) && {
+            let written = self.logged_slots.last_write_of(slots_of_query(&read.query));
+            written.is_none_or(|written| written > granted_at)
+        }
     }
 
     /// R8: whether a write to a key of this read waits in the main queue.

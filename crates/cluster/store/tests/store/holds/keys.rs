@@ -28,7 +28,9 @@ scenes! {
     two_attempts_at_a_write_exclude_each_other
     a_new_leader_locks_the_slots_of_new_generations
     locks_cover_slots_once_followers_read
+    a_lock_does_not_grow_over_the_key_of_another
     a_read_of_two_keys_is_not_torn_by_a_batch
+    a_read_by_pattern_is_not_torn_by_a_batch
 }
 
 /// Batch `number` of the coordinator with that id, in lane 1.
@@ -259,6 +261,16 @@ fn locks_cover_slots_once_followers_read(scene: &mut Scene) {
     assert_eq!(scene.ask([incr("{a}x"), incr("b")]), [Int(3)]);
 }
 
+fn a_lock_does_not_grow_over_the_key_of_another(scene: &mut Scene) {
+    lock_key(scene, of(90, 1), "a");
+    lock_key(scene, of(91, 1), "{a}x");
+    let [follower, _] = scene.followers();
+    scene.cluster.ask_from(ReadFrom::Follower, follower, 1, get("b"));
+    assert_eq!(scene.answers_at(follower), []);
+    lock_key(scene, of(90, 1), "a");
+    assert_eq!(scene.ask([asking(lock(of(90, 1), &["{a}x"]))]), [LockSlots::BUSY]);
+}
+
 /// The read waits for a write of its connection. Meanwhile a batch locks `a`, and may commit, before `{a}x` is written.
 fn a_read_of_two_keys_is_not_torn_by_a_batch(scene: &mut Scene) {
     scene.held(lock(of(89, 1), &["c"]));
@@ -277,6 +289,27 @@ fn a_read_of_two_keys_is_not_torn_by_a_batch(scene: &mut Scene) {
         reply.array(2);
         reply.bulk(b"10");
         reply.bulk(b"5");
+    });
+    assert_eq!(scene.ask([end(of(90, 1), true)]), [OK, Answer::Reply(both)]);
+}
+
+/// The same with a read that declares only one of its keys.
+fn a_read_by_pattern_is_not_torn_by_a_batch(scene: &mut Scene) {
+    let push = command(&["rpush", "{a}list", "x", "y"]).into_body(0, true);
+    assert_eq!(scene.ask([push]).len(), 1);
+    scene.held(lock(of(89, 1), &["c"]));
+    scene.stall(true);
+    let sort = command(&["sort_ro", "{a}list", "by", "nosort", "get", "{a}*"]);
+    scene.cluster.ask(scene.leader, 1, incr("b"));
+    scene.cluster.ask(scene.leader, 1, sort.into_body(0, false));
+    let prepare = lock_key(scene, of(90, 1), "{a}y");
+    assert_eq!(scene.ask([put("{a}x", "5"), preparing(prepare)]), []);
+    scene.stall(false);
+    assert_eq!(scene.after(2), [Int(3), OK, OK]);
+    let both = Reply::of(|reply| {
+        reply.array(2);
+        reply.bulk(b"5");
+        reply.bulk(b"10");
     });
     assert_eq!(scene.ask([end(of(90, 1), true)]), [OK, Answer::Reply(both)]);
 }

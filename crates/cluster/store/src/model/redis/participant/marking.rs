@@ -68,9 +68,13 @@ impl Sequencer {
                 .map(|(_, asked)| asked),
         );
         let (mut free, mut refused, mut must_wait) = (Vec::new(), Vec::new(), false);
+        let own = locks.position(id);
         for &asked in &asked {
-            match locks.obstacle(id, asked, widened(asked)) {
-                None => free.push(widened(asked)),
+            // What the batch has already is not widened: another one may have a key of that slot by now.
+            let has_it = own.is_some_and(|at| locks.batches[at].marked.covers(asked));
+            let wanted = if has_it { asked } else { widened(asked) };
+            match locks.obstacle(id, asked, wanted) {
+                None => free.push(wanted),
                 Some(Obstacle::Lasting) if !lock.waits && id.lane > 0 => refused.push(asked),
                 Some(_) => must_wait = true,
             }
@@ -86,7 +90,7 @@ impl Sequencer {
         let phase = Phase::Locked {
             until_us: deadline_us,
         };
-        let at = locks.position(id).unwrap_or_else(|| {
+        let at = own.unwrap_or_else(|| {
             (locks.begun, locks.open_in) = (locks.begun + 1, Term(0));
             locks.counts.begun += 1;
             locks.batches.push(Batch::new(id, locks.begun, phase));
