@@ -435,9 +435,9 @@ impl Workload {
             // A few bases in each round, so that they are of different moments and in the middle of transactions.
             let left = Vec::from_iter(
                 self.world
-                    .logs
-                    .keys()
-                    .copied()
+                    .cluster
+                    .shards()
+                    .map(|of| of.shard)
                     .filter(|shard| !based.contains(shard)),
             );
             if left.is_empty() {
