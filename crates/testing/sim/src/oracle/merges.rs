@@ -9,7 +9,7 @@ use quorate_raft::ReplicaId;
 use quorate_storage::ShardId;
 use quorate_store::ReplicaStatus;
 
-use super::Ranges;
+use super::ranges::Ranges;
 use crate::cluster::Node;
 use crate::violation::Violation;
 

@@ -162,12 +162,13 @@ impl Plan {
         plan
     }
 
-    /// Two thirds of the seeds that split shards also merge them.
+    /// In two thirds of the seeds that split shards, a quarter of the faults are merges.
     fn add_merges(&mut self, seed: u64) {
-        let splits = self.faults.iter().filter(|(fault, _)| *fault == Fault::Split);
-        let weight: u64 = splits.map(|(_, weight)| weight).sum();
-        if weight > 0 && !Rng::new(seed ^ 0x3E26_ED00).one_in(3) {
-            self.faults.push((Fault::Merge, weight / 2 + 4));
+        let has_splits = self.faults.iter().any(|(fault, _)| *fault == Fault::Split);
+        if has_splits && !Rng::new(seed ^ 0x3E26_ED00).one_in(3) {
+            let striking = self.faults.iter().filter(|(fault, _)| fault.strikes());
+            let weight = striking.map(|(_, weight)| weight).sum::<u64>().div_ceil(3);
+            self.faults.push((Fault::Merge, weight));
         }
     }
 
