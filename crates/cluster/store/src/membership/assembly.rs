@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use quorate_storage::ShardId;
 use quorate_storage::engine::{BatchSeq, WriteBatch};
 
-use super::lifecycle::burial;
+use super::lifecycle::removals;
 use super::split::{is_wanted_here, start_new_replica};
 use crate::error::StoreError;
 use crate::host::Host;
@@ -109,7 +109,9 @@ fn write(host: &mut Host, shards: &mut Shards, parts: &[Part], united: United) -
             replica: registry.remove(of.shard, of.replica),
             info: of.ended(),
         };
-        changes.extend(burial(of, &tombstone));
+        let (key, value) = tombstone.record();
+        changes.extend(removals(of));
+        changes.push((key, Some(value)));
         tombstones.push(tombstone);
         of.frozen()
             .into_iter()

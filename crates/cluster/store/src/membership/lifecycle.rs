@@ -215,7 +215,9 @@ pub(crate) fn remove(
         replica: newest,
         info: info.clone(),
     };
-    let changes = burial(replica.descriptor(), &tombstone);
+    let mut changes = removals(replica.descriptor());
+    let (key, value) = tombstone.record();
+    changes.push((key, Some(value)));
     shards.add_tombstone(tombstone);
     let batch = host.write(changes)?;
     let of = replica.descriptor();
@@ -229,15 +231,13 @@ pub(crate) fn remove(
     Ok(())
 }
 
-/// The changes that replace a replica's records by its tombstone.
-pub(super) fn burial(of: &Descriptor, tombstone: &Tombstone) -> Vec<(Bytes, Option<Bytes>)> {
-    let (key, value) = tombstone.record();
+/// The changes that delete a replica's records.
+pub(super) fn removals(of: &Descriptor) -> Vec<(Bytes, Option<Bytes>)> {
     vec![
         removed(of.record()),
         removed(Applied::default().record(of.shard)),
         mark_record(of.shard, None),
         Forced::removed(of.shard),
-        (key, Some(value)),
     ]
 }
 

@@ -13,7 +13,7 @@ use quorate_proto::{ArchiveAnswer, ArchiveProgress, LogPage, Merge};
 use quorate_raft::{Entry, Index, Term};
 use quorate_storage::ShardId;
 
-use super::context::ShardState;
+use crate::records::descriptor::Descriptor;
 
 /// The most entries that are kept of a shard. They are cloned on the reactor.
 const ENTRIES_MAX: usize = 1 << 16;
@@ -38,11 +38,15 @@ pub(crate) struct EndedLog {
 pub(crate) struct EndedLogs(VecDeque<EndedLog>);
 
 impl EndedLog {
-    /// The log of a frozen shard whose replica ends now.
-    pub(crate) fn of(shard: &ShardState<'_>, wall_ms: u64) -> Option<Self> {
-        let (of, log) = (shard.descriptor, shard.raft.log());
-        let frozen = of.frozen().filter(|_| !shard.is_being_rebuilt)?;
-        let mut newest_first = log.iter().rev().skip_while(|entry| entry.index > frozen.index);
+    /// The log of a frozen shard whose replica ends now. Its entries follow `base`.
+    pub(crate) fn of<'a>(
+        of: &Descriptor,
+        base: (Index, Term),
+        log: impl DoubleEndedIterator<Item = &'a Entry>,
+        wall_ms: u64,
+    ) -> Option<Self> {
+        let frozen = of.frozen()?;
+        let mut newest_first = log.rev().skip_while(|entry| entry.index > frozen.index);
         let mut entries: Vec<Entry> = newest_first.by_ref().take(ENTRIES_MAX).cloned().collect();
         entries.reverse();
         Some(Self {
@@ -50,7 +54,7 @@ impl EndedLog {
             merge: frozen.merge.clone(),
             base: newest_first
                 .next()
-                .map_or(log.base(), |entry| (entry.index, entry.term)),
+                .map_or(base, |entry| (entry.index, entry.term)),
             bytes: entries.iter().map(entry_bytes).sum(),
             page: LogPage {
                 entries,

@@ -14,7 +14,7 @@ use quorate_proto::SessionTotals;
 use quorate_storage::engine::{EngineError, View};
 
 use super::ordered::{self, shard_of};
-use super::prepared;
+use super::redis::participant::prepared;
 use super::rows::data_ranges;
 use crate::records::descriptor::Descriptor;
 

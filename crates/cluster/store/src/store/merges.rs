@@ -287,9 +287,11 @@ impl Store {
             // It is an empty replica of the new shard, which the merge is about to replace.
             return Ok(());
         };
-        let mut replica = take_out(host, &mut self.shards, at);
+        let replica = take_out(host, &mut self.shards, at);
+        let log = replica.raft.log();
         if self.control.copies.archive.is_some()
-            && let Some(log) = EndedLog::of(&replica.lend().1, times.wall_ms)
+            && !replica.is_being_rebuilt()
+            && let Some(log) = EndedLog::of(replica.descriptor(), log.base(), log.iter(), times.wall_ms)
         {
             let bytes_max = host.options.log_retention_store_bytes / ENDED_LOGS_DIVISOR;
             self.services

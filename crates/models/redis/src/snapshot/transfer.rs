@@ -92,8 +92,8 @@ pub fn copy_slots(txn: &mut Txn<'_>, view: &dyn View, from: Spaces, to: Space) -
             EXPIRY => range_of(kind, from.data),
             _ => own_range(&from, kind),
         };
-        for pair in view.scan(&start, &end) {
-            let (key, value) = pair?;
+        for row in view.scan(&start, &end) {
+            let (key, value) = row?;
             if kind != EXPIRY || split_expiry_key(&key).is_some_and(|(_, key)| is_own(&from, &key)) {
                 txn.put([&prefix_of(kind, to), &key[HEADER_BYTES..]].concat(), value);
             }
