@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use quorate_proto::ArchiveRecord;
-use quorate_storage::ClusterId;
 use quorate_storage::engine::Engine;
+use quorate_storage::{ClusterId, ShardId};
 use quorate_store::replay::Replay;
 
 use super::batches::Batches;
@@ -30,6 +30,8 @@ pub(super) struct Replayer {
     /// The first round that began at the time or later.
     after: Option<u64>,
     users: Option<Bytes>,
+    /// The shards that were merged during the checkpoint. A split in an older base's log can bring one back.
+    superseded: Vec<ShardId>,
 }
 
 impl Replayer {
@@ -51,6 +53,7 @@ impl Replayer {
             before: None,
             after: None,
             users: None,
+            superseded: Vec::new(),
         })
     }
 
@@ -96,6 +99,7 @@ impl Replayer {
                 ArchiveRecord::Merge {
                     ended: (left, right), ..
                 } => {
+                    self.superseded.extend([left, right]);
                     for shard in [left, right] {
                         self.replay.remove(shard);
                         self.spool.remove(shard);
@@ -139,6 +143,7 @@ impl Replayer {
         )?;
         let batches = Batches::shorten(&mut cut, window, replay)?;
         cut.apply(window, replay)?;
+        self.superseded.iter().for_each(|shard| replay.remove(*shard));
         batches.finish(window, replay)?;
         let read_ts = percolator::finish(window, replay)?;
         State::new(self.replay, (self.cluster, time_ms), read_ts, self.users)
