@@ -16,6 +16,7 @@ mod database;
 mod disks;
 pub(crate) mod losses;
 mod may_stop;
+mod merge;
 mod moves;
 mod place;
 mod recover;
@@ -46,7 +47,7 @@ const LISTED: &str = "The list comes from the controller, which learns it from h
 #[derive(Args, Debug)]
 #[command(after_help = "Common tasks:
   see whether all is well              status
-  see what moves, or lacks replicas    moves
+  see what moves, and why              moves
   find what makes clients wait         slowlog, hotkeys
   restart or upgrade a node            may-stop
   make a held upgrade final            finish-upgrade
@@ -177,7 +178,7 @@ enum Command {
     /// Split a shard in two
     #[command(
         after_help = "Both shards stay on the same stores, and clients are served all the time. A shard that is larger \
-                      than `--split-bytes` of the nodes is split automatically."
+                      than `--split-bytes` of the nodes, or very busy, is split automatically."
     )]
     Split {
         /// Id of the shard
@@ -194,6 +195,8 @@ enum Command {
         #[arg(long)]
         slot: Option<u16>,
     },
+    /// Merge two neighboring shards into one
+    Merge(merge::Merge),
     /// Change which stores hold the replicas of a shard
     #[command(subcommand)]
     Replica(replica::Replica),
@@ -244,6 +247,7 @@ fn dispatch(target: &Target, command: Command, format: Format) -> Result<(), Fai
             ..
         } => split::at_key(target, space, &key, json),
         Command::Split { shard, slot, .. } => split::by_id(target, shard.unwrap_or_default(), slot, json),
+        Command::Merge(args) => merge::run(target, args, json),
         Command::Replica(command) => replica::run(target, command, json),
     }
 }

@@ -7,12 +7,14 @@ use crate::support::http::send;
 use crate::support::{Cluster, ask, ok, until};
 
 /// The subcommand of `QUORATE`, the path after `/v1/`, and the body. None of these requests changes anything.
-const ROUTES: [(&str, &str, &str); 14] = [
+const ROUTES: [(&str, &str, &str); 16] = [
     ("REGISTRY 9", "stores?store=9", ""),
     ("MAP SHARD 99", "shards?shard=99", ""),
     ("MAP SLOT x", "shards?slot=x", ""),
     ("CONFIG", "config", ""),
     ("MOVES", "moves", ""),
+    ("MOVES RECENT", "operations", ""),
+    ("MERGE SLOT 0", "merge", r#"{"slot":0}"#),
     ("PLAN REBALANCE", "rebalance?dry_run=true", "{}"),
     ("PLACE JOIN 7=8,9", "join", r#"{"groups":{"7":[8,9]}}"#),
     ("PLACE LEAVE", "leave", r#"{"groups":[]}"#),

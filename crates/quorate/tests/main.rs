@@ -16,6 +16,7 @@ mod client;
 mod client_ordered;
 mod client_queues;
 mod client_routes;
+mod ctl_merge;
 mod databases;
 mod debug;
 mod dev;

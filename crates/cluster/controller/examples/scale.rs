@@ -97,7 +97,12 @@ fn rounds(machine: &Controller, what: &str, later_us: u64, silent: u64) {
         }
         // The first heartbeat triggers the round, so its time also includes that store's own orders.
         let began = Instant::now();
-        machine.orders(now, StoreId(STORES), &policy, &mut counters);
+        machine.orders(
+            now,
+            StoreId(STORES),
+            &quorate_store::StoreOptions::default(),
+            &mut counters,
+        );
         took += began.elapsed();
     }
     println!(

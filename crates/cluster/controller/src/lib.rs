@@ -15,13 +15,11 @@
 //! The schedulers ([`operators`]) compare the desired placement with the reported one, and produce [`Operators`]. These
 //! reach each shard's leader in the answers to its heartbeats, and are valid for only one epoch of the shard. So a
 //! stale or unavailable controller does no harm.
-//! these decisions with the answers to their heartbeats ([`Operators`]).
 //!
 //! | to change | look at |
 //! | --- | --- |
 //! | how shards are distributed over groups | `balance` |
-//! | how shards are shared out over groups | `balance` |
-//! | when a replica is added, moved or replaced | `schedule` |
+//! | when a replica or leader moves, and when shards split or merge | `schedule` |
 //! | what a heartbeat does | `overview`, `shard_map`, `liveness` |
 //! | which shards are reported to depend on a zone | `zones` |
 //! | how deadlocks between transactions are found | `wait_graph` |
@@ -55,10 +53,12 @@ pub use history::History;
 pub use liveness::{DOWN_AFTER_US, Liveness};
 pub use overview::{Overview, SETTLE_US};
 pub use placement::{DEFAULT_GROUP, GROUP_STORES_MAX, GROUPS_MAX};
+pub use quorate_proto::{Reason, Task};
 pub use recovery::Survivors;
 pub use schedule::{
-    BEGIN_US, Cluster, ClusterView, Condition, END_US, MemberView, Operator, Operators, REST_US, RETURN_US,
-    Reason, Running, ShardView, StoreInfo, StoreView, Task, operators, replicas_for, seen,
+    BEGIN_US, Cluster, ClusterView, Condition, Disk, END_US, Findings, MemberView, Operator, Operators,
+    REST_US, RETURN_US, RoundTrips, Running, ShardFigures, ShardView, StoreFigures, StoreInfo, StoreView,
+    operators, replicas_for, seen,
 };
 pub use shard_map::{Known, Refused, ShardMap};
 pub use state::Controller;

@@ -4,18 +4,20 @@
 use std::collections::BTreeMap;
 
 use quorate_proto::{
-    Heartbeat, ORDERS_MAX, Order, Service, ShardHeartbeat, ShardLookup, ShardRow, StoreRecord, StoreRow,
-    StoreState,
+    Heartbeat, ORDERS_MAX, OperationRow, OperationState, Order, Service, ShardHeartbeat, ShardLookup,
+    ShardRow, StoreRecord, StoreRow, StoreState, Task,
 };
 use quorate_raft::Term;
 use quorate_request::Address;
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::Counters;
-use quorate_store::rsm::{CONTROLLER, Leadership, Limits};
+use quorate_store::rsm::{CONTROLLER, Leadership};
 
 use crate::liveness::Liveness;
 use crate::recovery::Survivors;
-use crate::schedule::{self, COLD, Cluster, Operators, SchedulerInputs, Task};
+use crate::schedule::{
+    self, COLD, Cluster, END_US, IDLE_US, Journal, Operators, SchedulerInputs, Trends, work_in,
+};
 use crate::shard_map::{Known, ShardMap};
 
 /// Microseconds for which a store must have been draining before it can be removed. By then, any replica that was being
@@ -36,6 +38,12 @@ pub struct Overview {
     pub survivors: Survivors,
     /// The schedulers' operators that are in progress.
     pub operators: Operators,
+    /// The averages of loads, and the pauses after recent changes.
+    trends: Trends,
+    /// The operations that have ended lately, or are impossible.
+    journal: Journal,
+    /// The borders that operators want to have removed, and when each was last asked for.
+    merge_requests: BTreeMap<Address, u64>,
     /// When this replica began to lead.
     since_us: u64,
     /// Since when this leader has known that a store drains.
@@ -45,6 +53,8 @@ pub struct Overview {
     /// The inputs of the last run of the schedulers, if it found nothing to do and no report has changed since. While
     /// they stay the same, further runs are skipped.
     idle_inputs: Option<SchedulerInputs>,
+    /// Until when runs may be skipped. Free space and the time without load change although no shard reports.
+    idle_until_us: u64,
     /// Whether all shards had a negligible load in that run. If so, changes of load below that threshold can be
     /// ignored.
     were_all_cold: bool,
@@ -60,10 +70,14 @@ impl Overview {
             liveness: Liveness::new(leadership.now_us),
             survivors: Survivors::default(),
             operators: Operators::default(),
+            trends: Trends::new(leadership.now_us),
+            journal: Journal::default(),
+            merge_requests: BTreeMap::new(),
             since_us: leadership.now_us,
             draining: BTreeMap::new(),
             round_us: None,
             idle_inputs: None,
+            idle_until_us: 0,
             were_all_cold: false,
         }
     }
@@ -83,6 +97,7 @@ impl Overview {
         {
             return None;
         }
+        self.trends.hear_store(&heartbeat.store);
         let mut refused = 0;
         for shard in &heartbeat.shards {
             if !self
@@ -92,9 +107,32 @@ impl Overview {
             {
                 self.idle_inputs = None;
             }
-            refused += u64::from(self.map.hear(leadership.now_us, shard.clone()).is_err());
+            if self.map.hear(leadership.now_us, shard.clone()).is_err() {
+                refused += 1;
+                continue;
+            }
+            if let Some(split) = self.trends.hear_shard(leadership.now_us, shard) {
+                self.journal.note_ended(leadership.now_us, split);
+            }
+            // A request must end with its merge, or it would undo a later split at the same place.
+            let span = &shard.span;
+            self.merge_requests
+                .retain(|border, _| border == span.start() || !span.contains(border));
         }
         Some(refused)
+    }
+
+    /// Has the schedulers merge the shards that meet at `border`. They give up after [`END_US`] without a repetition.
+    pub fn request_merge(&mut self, now_us: u64, border: &Address) {
+        if self.merge_requests.insert(border.clone(), now_us).is_none() {
+            self.idle_inputs = None;
+        }
+    }
+
+    /// The operations that are impossible, running, or have ended lately.
+    #[must_use]
+    pub fn operations(&self, now_us: u64) -> Vec<OperationRow> {
+        self.journal.rows(now_us, &self.operators)
     }
 
     /// Sets the stores that are draining, keeping the start times of those already known.
@@ -144,7 +182,7 @@ impl Overview {
     ///
     /// # Panics
     /// If too little of the cluster is known ([`Overview::is_round_due`]).
-    pub fn schedule(&mut self, now_us: u64, cluster: &Cluster<'_>, limits: &Limits, counters: &mut Counters) {
+    pub fn schedule(&mut self, now_us: u64, cluster: &Cluster<'_>, counters: &mut Counters) {
         assert!(
             self.is_warm(now_us),
             "nothing is planned before every slot was heard; {:?} lack",
@@ -152,13 +190,39 @@ impl Overview {
         );
         self.round_us = Some(now_us);
         let inputs = Some(SchedulerInputs::of(now_us, cluster, &self.liveness));
-        if self.idle_inputs == inputs {
+        if self.idle_inputs == inputs && now_us < self.idle_until_us {
             return;
         }
-        let view = schedule::seen(now_us, cluster, &self.map, &self.liveness);
+        let mut view = schedule::seen(now_us, cluster, &self.map, &self.liveness);
         self.were_all_cold = view.shards.values().all(|of| of.load < COLD);
-        self.operators.round(now_us, view, limits, counters);
-        self.idle_inputs = inputs.filter(|_| self.operators.is_idle(now_us));
+        for (span, row) in self.operators.settle(now_us, &view, counters) {
+            self.trends.note_ended(now_us, &span, &row);
+            // A completed split is listed when the new shard reports, like those that leaders make on their own.
+            let is_split = matches!(row.task, Task::Split { .. } | Task::MoveDatabase { .. });
+            if !is_split || row.state != OperationState::Done {
+                self.journal.note_ended(now_us, row);
+            }
+        }
+        if cluster.has_usage {
+            self.trends.describe(now_us, &mut view, &self.map, &self.liveness);
+            self.merge_requests
+                .retain(|_, asked_us| now_us < *asked_us + END_US);
+            view.merge_requests = self.merge_requests.keys().cloned().collect();
+        }
+        let policy = view.policy;
+        let findings = self.operators.round(now_us, view, &policy.limits, counters);
+        self.trends.note_findings(now_us, &findings);
+        for running in self.operators.running() {
+            self.trends.note_running(now_us, running);
+        }
+        self.journal.set_blocked(findings.blocked, counters);
+        let has_load = self.trends.has_load() && cluster.options.schedule.is_some();
+        self.idle_inputs = inputs.filter(|_| self.operators.is_idle(now_us) && !has_load);
+        self.idle_until_us = if cluster.has_usage {
+            now_us + policy.load_window_us
+        } else {
+            u64::MAX
+        };
     }
 
     /// The orders for the shards that a store leads.
@@ -216,13 +280,15 @@ impl Overview {
     }
 }
 
-/// Whether a report changes nothing that the schedulers use. They ignore sizes, and also the controller's own load,
-/// which consists of heartbeats and always varies a little.
+/// Whether a report changes nothing that the schedulers must see at once. Sizes can wait, and so can the controller's
+/// own number of requests, which includes heartbeats and always varies a little.
 fn is_placed_alike(known: &Known, told: &ShardHeartbeat, were_all_cold: bool) -> bool {
     let last = &known.last;
     let is_alike = |load| load == known.load || were_all_cold && load < COLD;
+    let is_idle = work_in(told).is_none_or(|work| work.total_us() < IDLE_US);
     (last.epoch, last.leader, &last.members) == (told.epoch, told.leader, &told.members)
         && (told.shard == CONTROLLER || told.load.is_none_or(is_alike))
+        && (is_idle || last.usage == told.usage)
 }
 
 fn row(now_us: u64, known: &Known) -> ShardRow {

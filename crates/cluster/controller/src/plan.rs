@@ -1,17 +1,19 @@
-//! Validates placement commands, previews which shards they would move (a dry run), and lists the moves that are still
+//! Validates placement commands and requests to merge, previews which shards they would move (a dry run), and lists the moves that are still
 //! outstanding.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::{
-    CommandError, Config, Delta, Groups, MemberRole, MoveRow, PlacementCommand, PlannedMove, Service,
-    ShardHeartbeat,
+    CommandError, Config, Delta, Feature, Groups, MERGE_BYTES_MAX, MemberRole, MoveRow, OnDemand,
+    PlacementCommand, PlannedMove, Reason, Service, ShardHeartbeat, Task,
 };
-use quorate_storage::StoreId;
-use quorate_store::rsm::{CONTROLLER, Leadership};
+use quorate_request::{Address, Span};
+use quorate_storage::{ShardId, StoreId};
+use quorate_store::rsm::{CONTROLLER, Leadership, StateMachine as _};
 
 use crate::overview::Overview;
 use crate::placement;
+use crate::schedule::are_neighbors;
 use crate::state::Controller;
 
 impl Controller {
@@ -85,13 +87,66 @@ impl Controller {
         Ok(moves.filter(|planned| planned.from != planned.to).collect())
     }
 
+    /// The shard that has `border` inside it, or `None` if two shards meet there and may be merged.
+    pub(crate) fn merged_at(
+        &self,
+        overview: &Overview,
+        border: &Address,
+    ) -> Result<Option<ShardId>, CommandError> {
+        let whole = border.key_space().map_or(Span::ALL_SLOTS, Span::whole);
+        let exists = OnDemand::of(&whole).is_none_or(|space| self.key_spaces.contains_key(&space));
+        if !exists || whole.split_at(border).is_none() {
+            return Err(CommandError::NotNeighbors);
+        }
+        let right = &overview.map.at(border).ok_or(CommandError::NotHeardYet)?.last;
+        if right.span.start() != border {
+            return Ok(Some(right.shard));
+        }
+        let left = overview
+            .map
+            .before(border)
+            .filter(|left| are_neighbors(&left.last.span, &right.span));
+        let left = &left.ok_or(CommandError::NotHeardYet)?.last;
+        let shards = &self.history.newest().shards;
+        let group = |shard| {
+            shards
+                .get(&shard)
+                .map(|place| place.group)
+                .ok_or(CommandError::NotHeardYet)
+        };
+        if group(left.shard)? != group(right.shard)? {
+            return Err(CommandError::DifferentGroups);
+        }
+        if [left, right]
+            .iter()
+            .all(|last| last.bytes > Some(MERGE_BYTES_MAX))
+        {
+            return Err(CommandError::TooLargeToMerge);
+        }
+        Ok(None)
+    }
+
     /// Shards that are not where the config wants them, or whose members are changing.
     pub(crate) fn moves(&self, overview: &Overview) -> Vec<MoveRow> {
         let is_draining = |store: StoreId| self.service(store) != Service::Active;
         let shards = overview.map.all().map(|known| &known.last);
+        let operators = overview.operators.running().map(|running| &running.operator);
+        let ordered = operators.filter(|operator| matches!(operator.task, Task::Members { .. }));
+        let reasons: BTreeMap<ShardId, Reason> = ordered
+            .map(|operator| (operator.shard, operator.reason))
+            .collect();
+        let has_reasons = self.version() >= Feature::UsageReports.since();
         shards
             .map(|last| move_of(self.history.newest(), last, is_draining))
             .filter(|row| !row.from.is_empty() || !row.to.is_empty())
+            .map(|row| MoveRow {
+                reason: reasons
+                    .get(&row.shard)
+                    .copied()
+                    .or(row.reason)
+                    .filter(|_| has_reasons),
+                ..row
+            })
             .collect()
     }
 }
@@ -118,6 +173,7 @@ fn move_of(config: &Config, last: &ShardHeartbeat, is_draining: impl Fn(StoreId)
     let mut row = MoveRow {
         shard: last.shard,
         group,
+        reason: None,
         from: Vec::new(),
         to: Vec::new(),
         ready: Vec::new(),
@@ -128,7 +184,13 @@ fn move_of(config: &Config, last: &ShardHeartbeat, is_draining: impl Fn(StoreId)
         // The controller's own shard belongs to no group, and neither does a shard that the config lacks.
         let is_elsewhere = wanted.is_some_and(|stores| !stores.contains(&store));
         let has_place = last.shard == CONTROLLER || wanted.is_some();
-        if member.role == MemberRole::Outgoing || is_elsewhere || has_place && is_draining(store) {
+        let reason = if has_place && is_draining(store) {
+            Some(Reason::Draining)
+        } else {
+            is_elsewhere.then_some(Reason::Misplaced)
+        };
+        if member.role == MemberRole::Outgoing || reason.is_some() {
+            row.reason = row.reason.or(reason);
             row.from.push(store);
         } else if matches!(member.role, MemberRole::Learner | MemberRole::Incoming) {
             row.to.push(store);

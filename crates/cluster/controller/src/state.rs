@@ -10,12 +10,14 @@ use quorate_proto::{
     Answer, ArchiveAnswer, CLUSTER_VERSION_MIN, CommandError, ControlCommand, ControlQuery, Copies, Delta,
     Epoch, Feature, FirstRegion, FirstState, Heartbeat, IDS_MAX, OnDemand, Order, PlacementCommand, Recovery,
     SafePoint, SafePointCommand, Service, StoreRecord, Survivor, TIMESTAMP_COUNT_BITS, UnsplittableSet,
-    Users, encode_config, encode_losses, encode_moves, encode_plan, encode_shards, encode_store_rows,
+    Users, encode_config, encode_losses, encode_moves, encode_operations, encode_plan, encode_shards,
+    encode_store_rows,
 };
+use quorate_request::Address;
 use quorate_storage::engine::Pair;
 use quorate_storage::{ShardId, StoreId};
-use quorate_store::Counters;
-use quorate_store::rsm::{Leadership, Policy, Response, RowChanges, StateMachine};
+use quorate_store::rsm::{Leadership, Response, RowChanges, StateMachine};
+use quorate_store::{Counters, StoreOptions};
 
 use crate::history::History;
 use crate::overview::Overview;
@@ -342,26 +344,36 @@ impl StateMachine for Controller {
         &mut self,
         leadership: Leadership,
         store: StoreId,
-        policy: &Policy,
+        options: &StoreOptions,
         counters: &mut Counters,
     ) -> Vec<Order> {
         let Some(mut overview) = self.overview.take_if(|overview| overview.is_of(leadership)) else {
             return Vec::new();
         };
         if let Some(first) = self.first.as_ref()
-            && overview.is_round_due(leadership.now_us, policy.round_us)
+            && overview.is_round_due(leadership.now_us, options.schedule.unwrap_or_default().round_us)
         {
             let cluster = Cluster {
                 config: self.history.newest(),
                 replicas: usize::from(first.replicas),
                 stores: self.store_infos(first),
-                replace_after_us: policy.replace_after_us,
+                options,
+                has_usage: self.version() >= Feature::UsageReports.since(),
             };
-            overview.schedule(leadership.now_us, &cluster, &policy.limits, counters);
+            overview.schedule(leadership.now_us, &cluster, counters);
         }
         let orders = overview.orders(store);
         self.overview = Some(overview);
         orders
+    }
+
+    fn take_merge_request(&mut self, leadership: Leadership, border: &Address) {
+        let is_wanted = |overview| self.merged_at(overview, border) == Ok(None);
+        if self.heard_in(leadership).is_some_and(is_wanted)
+            && let Some(overview) = &mut self.overview
+        {
+            overview.request_merge(leadership.now_us, border);
+        }
     }
 
     fn take_survivors(&mut self, leadership: Leadership, store: StoreId, survivors: Vec<Survivor>) {
@@ -483,6 +495,14 @@ impl StateMachine for Controller {
             }
             ControlQuery::SafePoint => return Answer::Int(self.safe_point.at as i64),
             ControlQuery::Moves => encode_moves(&self.moves(&overview)),
+            ControlQuery::Operations => encode_operations(&overview.operations(leadership.now_us)),
+            ControlQuery::Merge(border) => {
+                let answer =
+                    |merged: Option<ShardId>| merged.map_or(Answer::Nil, |shard| Answer::Int(shard.0 as i64));
+                return self
+                    .merged_at(&overview, border)
+                    .map_or_else(Answer::Error, answer);
+            }
         })
     }
 

@@ -30,7 +30,7 @@ fn leaders(view: &ClusterView) -> Vec<(u64, u64, Reason)> {
     let operators = operators(view, &UNLIMITED).into_iter();
     let leader = operators.map(|operator| match operator.task {
         Task::Leader { to } => (operator.shard.0, to.0, operator.reason),
-        Task::Members { .. } => panic!("{operator:?}"),
+        _ => panic!("{operator:?}"),
     });
     leader.collect()
 }

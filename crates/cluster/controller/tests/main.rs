@@ -15,4 +15,5 @@ mod schedule;
 mod stores;
 mod support;
 mod timestamps;
+mod usage;
 mod zones;

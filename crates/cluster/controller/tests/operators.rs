@@ -20,6 +20,7 @@ fn round(operators: &mut Operators, seconds: u64, view: &ClusterView) -> Counter
 
 fn round_within(limits: &Limits, operators: &mut Operators, seconds: u64, view: &ClusterView) -> Counters {
     let mut counters = Counters::default();
+    operators.settle(seconds * SECOND, view, &mut counters);
     operators.round(seconds * SECOND, view.clone(), limits, &mut counters);
     counters
 }

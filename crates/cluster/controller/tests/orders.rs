@@ -10,8 +10,8 @@ use quorate_proto::{
 use quorate_raft::Term;
 use quorate_request::Span;
 use quorate_storage::{Incarnation, ShardId, StoreId};
-use quorate_store::Counters;
 use quorate_store::rsm::{Leadership, Policy, RowChanges, StateMachine};
+use quorate_store::{Counters, StoreOptions};
 
 use crate::support::Hosted;
 use crate::support::heard::{beat, shard};
@@ -34,10 +34,10 @@ fn told(hosted: &mut Hosted, seconds: u64, store: u64, shards: Vec<ShardHeartbea
 }
 
 fn ordered(hosted: &mut Hosted, leadership: Leadership, store: u64) -> Vec<Order> {
-    let policy = Policy::default();
+    let options = StoreOptions::default();
     hosted
         .machine
-        .orders(leadership, StoreId(store), &policy, &mut Counters::default())
+        .orders(leadership, StoreId(store), &options, &mut Counters::default())
 }
 
 const ALL: [u64; 3] = [1, 2, 5];

@@ -233,6 +233,7 @@ fn moves_are_what_is_elsewhere_or_on_its_way() {
     let row = |from: &[u64], to: &[u64], ready: &[u64]| MoveRow {
         shard: ShardId(1),
         group: Some(DEFAULT_GROUP),
+        reason: None,
         from: ids(from).into_iter().collect(),
         to: ids(to).into_iter().collect(),
         ready: ids(ready).into_iter().collect(),

@@ -38,7 +38,7 @@ fn changes(view: &ClusterView, limits: &Limits) -> Vec<Change> {
     let ids = |stores: Vec<StoreId>| stores.into_iter().map(|store| store.0).collect();
     let change = |operator: Operator| match operator.task {
         Task::Members { add, remove } => Some((operator.shard.0, ids(add), ids(remove), operator.reason)),
-        Task::Leader { .. } => None,
+        _ => None,
     };
     operators(view, limits).into_iter().filter_map(change).collect()
 }
@@ -166,7 +166,7 @@ fn b_04_no_other_replica_is_moved_while_one_lags() {
 fn leaders(view: &ClusterView) -> Vec<(u64, u64)> {
     let leader = |operator: Operator| match operator.task {
         Task::Leader { to } => Some((operator.shard.0, to.0)),
-        Task::Members { .. } => None,
+        _ => None,
     };
     operators(view, &UNLIMITED)
         .into_iter()

@@ -132,6 +132,13 @@ counters! {
             operators_void: "Superseded scheduling operations.",
             operators_failed: "Scheduling operations that were rolled back.",
             operators_timed_out: "Scheduling operations that did not start or finish in time.",
+            moves_for_space: "Replicas that the scheduler has moved off disks that were filling.",
+            moves_for_load: "Leaders and replicas that the scheduler has moved off busy stores.",
+            moves_for_distance: "Leaders that the scheduler has moved off far stores.",
+            splits_ordered: "Splits that the scheduler has made for load, including moves of databases.",
+            merges_ordered: "Merges that the scheduler has made, on its own or on request.",
+            repairs_blocked as "quorate_controller_repairs_blocked":
+                "Filling disks and missing replicas for which no store has room; 0 unless this node leads the controller.",
             safe_point_us as "quorate_controller_safe_point_timestamp_seconds":
                 "The safe point of txn as Unix time; 0 unless this node leads the controller.",
             collected_us as "quorate_controller_collected_timestamp_seconds":

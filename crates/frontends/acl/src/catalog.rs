@@ -38,7 +38,7 @@ pub const CATEGORIES: [&str; 21] = [
 
 /// Commands that Redis 7.0 lacks, each with its counterpart. Unless a rule names such a command, it is allowed if its
 /// counterpart is.
-pub(crate) const OWN: [(&str, &str); 34] = [
+pub(crate) const OWN: [(&str, &str); 35] = [
     ("cas", "getset"),
     ("client|no-touch", "client|setname"),
     ("client|setinfo", "client|setname"),
@@ -48,6 +48,7 @@ pub(crate) const OWN: [(&str, &str); 34] = [
     ("quorate|digest", "debug"),
     ("quorate|join", "failover"),
     ("quorate|map", "info"),
+    ("quorate|merge", "failover"),
     ("quorate|moves", "info"),
     ("quorate|place", "failover"),
     ("quorate|plan", "info"),

@@ -91,6 +91,17 @@ pub fn split_key(space: KeySpace, key: &[u8]) -> Result<Address, Invalid> {
     Ok(Address::from_key(space, key))
 }
 
+/// Parses the place at which two shards are to be merged: `SLOT` and a slot, or a key space and a key.
+pub fn border(kind: &[u8], place: &[u8]) -> Result<Address, Invalid> {
+    match key_space(kind) {
+        Some(space) => split_key(space, place),
+        None if kind.eq_ignore_ascii_case(b"slot") => split_slot(number(place)).map(Address::from_slot),
+        None => Err(Invalid(
+            "ERR usage: QUORATE MERGE SLOT <slot> or QUORATE MERGE raw|txn <key>",
+        )),
+    }
+}
+
 /// Parses a lookup of `limit` shards, starting at the slot `first`.
 pub fn shards_from(first: &[u8], limit: &[u8]) -> Result<ShardLookup, Invalid> {
     Ok(ShardLookup::From {

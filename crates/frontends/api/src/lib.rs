@@ -10,22 +10,27 @@
 //! | [`arguments`] | parses ids, slots and tokens |
 //! | [`ordered`] | calls on ordered keys, and the permissions that they need |
 //! | `outcome` | typed answers and failures |
-//! | `listing` | the controller's lists, as rows with named fields |
+//! | `field` | rows with named fields |
+//! | `listing` | the controller's lists, as such rows |
+//! | `operations` | words for what the scheduler does, and why |
 //! | `survey` | merges the reports of all nodes: hot keys, slow commands, whether a node may stop |
 
 pub mod arguments;
 pub mod ordered;
 
 mod audit;
+mod field;
 mod gate;
 mod listing;
+mod operations;
 mod outcome;
 mod request;
 mod survey;
 
 pub use audit::{AUDIT, Audit, who};
+pub use field::{Field, Row};
 pub use gate::{Access, Admission, Attempt, CUT_OFF, Denied, Forbidden, Refusal, authorize, quoted};
-pub use listing::{Field, Listing, Row, route_row};
+pub use listing::{Listing, route_row};
 pub use outcome::{Done, Expected, Failed, Fault, Outcome};
 pub use request::{Prepared, Request, placement_words};
 pub use survey::{SURVEY_ROWS_MAX, Survey, survey_right};

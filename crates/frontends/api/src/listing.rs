@@ -1,17 +1,18 @@
-//! Converts the controller's lists (stores, shards, moves and so on) to rows with named fields, which each front end
-//! encodes in its own way.
+//! Converts the controller's lists (stores, shards, moves and so on) to rows with named fields.
 
 use bytes::Bytes;
 use quorate_proto::{
     Config, ControlQuery, LossRow, MemberRole, MoveRow, PlannedMove, Service, ShardMember, ShardRow,
-    StoreHeartbeat, StoreRow, StoreState, decode_config, decode_losses, decode_moves, decode_plan,
-    decode_shards, decode_store_rows,
+    StoreHeartbeat, StoreRow, StoreState, decode_config, decode_losses, decode_moves, decode_operations,
+    decode_plan, decode_shards, decode_store_rows,
 };
 use quorate_request::Span;
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::{ShardRoute, replicas_wanted};
 
 use crate::arguments::token;
+use crate::field::{Field, Row};
+use crate::operations::{operation, reason_fields};
 
 /// What the controller's answer contains.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,6 +27,8 @@ pub enum Listing {
     Plan,
     /// Shards that are moving.
     Moves,
+    /// Scheduling operations.
+    Operations,
     /// Shards that have lost their majority.
     Losses,
 }
@@ -42,7 +45,8 @@ impl Listing {
             ControlQuery::Users { .. } => unreachable!("only stores ask for the users"),
             ControlQuery::ForArchiver => unreachable!("an archiver decodes it"),
             ControlQuery::Moves => Listing::Moves,
-            ControlQuery::SafePoint => unreachable!("it is a number"),
+            ControlQuery::Operations => Listing::Operations,
+            ControlQuery::SafePoint | ControlQuery::Merge(_) => unreachable!("it is a number"),
             ControlQuery::Losses { .. } => Listing::Losses,
         }
     }
@@ -64,25 +68,11 @@ impl Listing {
             Listing::Plan => decode_plan(bytes).map(|list| rows(planned, &list)),
             Listing::Losses => decode_losses(bytes).map(|list| rows(loss, &list)),
             Listing::Moves => decode_moves(bytes).map(|list| rows(under_way, &list)),
+            Listing::Operations => decode_operations(bytes).map(|list| rows(operation, &list)),
         };
         field.map_err(|error| format!("ERR the controller's answer cannot be read: {error}"))
     }
 }
-
-/// A value in a row.
-#[derive(Clone, PartialEq, Eq, Debug)]
-#[allow(missing_docs, reason = "the variants are named after what they hold")]
-pub enum Field {
-    Number(Option<u64>),
-    Text(Bytes),
-    Numbers(Vec<u64>),
-    Texts(Vec<Bytes>),
-    Row(Row),
-    Rows(Vec<Row>),
-}
-
-/// Fields with their names.
-pub type Row = Vec<(&'static str, Field)>;
 
 fn number(value: impl Into<u64>) -> Field {
     Field::Number(Some(value.into()))
@@ -248,7 +238,7 @@ fn planned(row: &PlannedMove) -> Row {
 
 fn under_way(row: &MoveRow) -> Row {
     let bytes_of = |stores: &[StoreId]| row.bytes.map(|bytes| bytes.saturating_mul(stores.len() as u64));
-    vec![
+    let mut fields = vec![
         ("shard", number(row.shard.0)),
         ("group", Field::Number(row.group.map(|group| group.0))),
         ("from", stores(&row.from)),
@@ -256,7 +246,9 @@ fn under_way(row: &MoveRow) -> Row {
         ("ready", stores(&row.ready)),
         ("bytes-done", Field::Number(bytes_of(&row.ready))),
         ("bytes-total", Field::Number(bytes_of(&row.to))),
-    ]
+    ];
+    fields.extend(reason_fields(row.reason));
+    fields
 }
 
 /// The listing of a shard that has lost its majority.

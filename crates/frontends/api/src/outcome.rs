@@ -7,8 +7,9 @@ use quorate_proto::{Answer, CommandError};
 use quorate_store::{ClientOutcome, Refusal, error_replies};
 
 use crate::arguments::Invalid;
+use crate::field::Field;
 use crate::gate::Denied;
-use crate::listing::{Field, Listing};
+use crate::listing::Listing;
 
 /// How a request has ended.
 pub type Outcome = Result<Done, Failed>;

@@ -8,6 +8,7 @@ use quorate_proto::{
     ControlCommand, ControlQuery, ForwardBody, KeySpace, Manage, Op, PlacementCommand, Query,
     SafePointCommand, Service, ShardLookup, Subject,
 };
+use quorate_request::Address;
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::CONTROLLER;
 use quorate_store::{ShardRoute, Target};
@@ -34,6 +35,8 @@ pub enum Request {
     Config(i64),
     /// The shards that are moving.
     Moves,
+    /// The scheduling operations that are impossible, running, or have ended lately.
+    Operations,
     /// A dry run of a placement change.
     Plan(PlacementCommand),
     /// Changes the placement.
@@ -46,6 +49,10 @@ pub enum Request {
     Split(ShardId, Option<u16>),
     /// Splits the shard that has a key of an ordered key space, at that key.
     SplitAt(KeySpace, Vec<u8>),
+    /// Merges the shard that begins at a slot with the one before it.
+    Merge(u16),
+    /// Merges the shard that begins at a key of an ordered key space with the one before it.
+    MergeAt(KeySpace, Vec<u8>),
     /// The shards that have no majority without these stores.
     Losses(BTreeSet<StoreId>),
     /// Removes these lost stores, and recovers the shards whose tokens are given.
@@ -80,12 +87,13 @@ impl Request {
             Self::Stores(_) => ("quorate|registry", ""),
             Self::Shards(_) => ("quorate|map", ""),
             Self::Config(_) => ("quorate|config", ""),
-            Self::Moves => ("quorate|moves", ""),
+            Self::Moves | Self::Operations => ("quorate|moves", ""),
             Self::Plan(_) => ("quorate|plan", ""),
             Self::Place(_) => ("quorate|place", ""),
             Self::SetStore(..) => ("quorate|store", ""),
             Self::Transfer(..) => ("quorate|transfer", ""),
             Self::Split(..) | Self::SplitAt(..) => ("quorate|split", ""),
+            Self::Merge(_) | Self::MergeAt(..) => ("quorate|merge", ""),
             Self::Losses(_) | Self::Recover(..) => ("quorate|recover", ""),
             Self::Ordered(call) => return call.authorize(user),
             Self::Malformed(like, _) => return like.authorize(user),
@@ -118,6 +126,7 @@ impl Request {
             | Self::Shards(_)
             | Self::Config(_)
             | Self::Moves
+            | Self::Operations
             | Self::Ordered(_)
             | Self::Plan(_) => return None,
             Self::Place(command) => format!("PLACE {}", placement_words(command).join(" ")),
@@ -128,6 +137,8 @@ impl Request {
             Self::SplitAt(space, key) => format!("SPLIT {space} {}", key.escape_ascii()),
             Self::Split(shard, None) => format!("SPLIT {shard}"),
             Self::Split(shard, Some(slot)) => format!("SPLIT {shard} {slot}"),
+            Self::Merge(slot) => format!("MERGE SLOT {slot}"),
+            Self::MergeAt(space, key) => format!("MERGE {space} {}", key.escape_ascii()),
             Self::Losses(lost) => format!("RECOVER PLAN {}", listed(lost)),
             Self::Recover(lost, tokens) => format!("RECOVER RUN {} {}", listed(lost), tokens.join(" ")),
             Self::Malformed(like, _) => return like.audited(),
@@ -155,12 +166,20 @@ impl Request {
         let manage = |shard, manage| {
             arguments::route(shard, routes).map(|_| change(shard, ForwardBody::Manage(manage)))
         };
+        let merge = |border| Prepared {
+            target: Target::Shard(CONTROLLER),
+            body: ForwardBody::Read(Query::Control(ControlQuery::Merge(border))),
+            expected: Expected::Read,
+        };
         Ok(Some(match self {
             Self::Observe | Self::Survey(_) => return Ok(None),
             Self::Stores(store) => list(store.map_or(ControlQuery::Stores, ControlQuery::FindStore)),
             Self::Shards(lookup) => list(lookup.map_or(ControlQuery::Shards, ControlQuery::FindShards)),
             Self::Config(num) => list(ControlQuery::Config { num }),
             Self::Moves => list(ControlQuery::Moves),
+            Self::Operations => list(ControlQuery::Operations),
+            Self::Merge(slot) => merge(Address::from_slot(arguments::split_slot(Some(slot))?)),
+            Self::MergeAt(space, key) => merge(arguments::split_key(space, &key)?),
             Self::Plan(command) | Self::Place(command) if names_nothing(&command) => {
                 return Err(arguments::PLACE_USAGE);
             }

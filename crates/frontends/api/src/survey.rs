@@ -8,7 +8,7 @@ use quorate_proto::{HotKey, SAMPLED_ONE_IN, Seen, SlowCommand, StopReport, Subje
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::{ShardRoute, obstacles_to_stop};
 
-use crate::listing::{Field, Row};
+use crate::field::{Field, Row};
 
 /// The most rows that a node reports, and that a survey lists.
 pub const SURVEY_ROWS_MAX: usize = 100;

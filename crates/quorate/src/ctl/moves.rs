@@ -5,13 +5,15 @@ use clap::Args;
 use super::disks;
 use super::rows::{Fields as _, Row, print_json, rows, shard_map, stores_of_node, unknown_slots};
 use super::shortage;
-use super::table::{self, Format, Line, cell, counted, list, size};
+use super::table::{self, Format, Line, cell, counted, list, size, time};
 use super::wait::{Waiting, is_interactive};
 use crate::cli::Failure;
 use crate::kv::Target;
 
 /// The length of the bar of a shard, in characters.
 const BAR: usize = 20;
+/// The most operations that are listed without `--wide`.
+const SHOWN: usize = 20;
 /// Seconds for which moves are followed at a terminal.
 const WATCHED_S: u64 = 60;
 
@@ -69,16 +71,90 @@ pub(super) fn print(target: &Target, format: Format) -> Result<(), Failure> {
         return Ok(());
     }
     print!("{}", table::text(&Vec::from_iter(moves.iter().map(line)), format));
+    // A cluster that is being upgraded does not list operations.
+    let operations = operations(target).unwrap_or_default();
+    let notes = Vec::from_iter(operations.iter().filter_map(note));
+    let is_stuck = |row: &Row| row.text("state") == "blocked" && row.text("operation") != "split";
     match (moves.is_empty(), shortage::current(target)) {
+        (true, None) if operations.iter().any(is_stuck) => println!("no shard is moving"),
         (true, None) => println!("every shard is where it is to be"),
         (true, Some(lacking)) => println!("no shard is moving, but {lacking}"),
         (false, Some(lacking)) => println!("{lacking}"),
         (false, None) => {}
     }
-    for line in disks::notes(&stores_of_node(target).unwrap_or_default()) {
+    let disk_notes = disks::notes(&stores_of_node(target).unwrap_or_default());
+    for line in shortened(notes, format).into_iter().chain(disk_notes) {
         println!("{line}");
     }
     Ok(())
+}
+
+/// The scheduling operations that are impossible, running, or have ended lately.
+pub(super) fn operations(target: &Target) -> Result<Vec<Row>, Failure> {
+    rows(target, &["MOVES", "RECENT"])
+}
+
+pub(super) fn print_recent(target: &Target, format: Format) -> Result<(), Failure> {
+    let operations = operations(target)?;
+    if format == Format::Json {
+        print_json(operations);
+        return Ok(());
+    }
+    if operations.is_empty() {
+        println!("nothing was scheduled since the controller's leader was elected");
+    }
+    let (blocked, others): (Vec<Row>, Vec<Row>) = operations
+        .into_iter()
+        .partition(|row| row.text("state") == "blocked");
+    let table = table::text(&Vec::from_iter(others.iter().map(operation_line)), format);
+    for lines in [
+        table.lines().map(str::to_owned).collect(),
+        blocked.iter().filter_map(note).collect(),
+    ] {
+        for line in shortened(lines, format) {
+            println!("{line}");
+        }
+    }
+    Ok(())
+}
+
+fn shortened(mut lines: Vec<String>, format: Format) -> Vec<String> {
+    if format == Format::Short && lines.len() > SHOWN + 1 {
+        let rest = lines.split_off(SHOWN).len();
+        lines.push(format!("and {rest} more; --wide lists all"));
+    }
+    lines
+}
+
+/// A sentence about an operation that is impossible, or that is running and not listed as a move.
+fn note(row: &Row) -> Option<String> {
+    let (shard, what, why) = (row.number("shard")?, row.text("what"), row.text("why"));
+    match (row.text("state"), row.text("operation")) {
+        ("blocked", _) => Some(format!(
+            "shard {shard} cannot {what} ({why}): {}",
+            row.text("obstacle")
+        )),
+        ("running", "split" | "merge" | "move-database") => {
+            Some(format!("shard {shard} is to {what}: {why}"))
+        }
+        _ => None,
+    }
+}
+
+fn operation_line(row: &Row) -> Line {
+    let new_shard = row
+        .number("new-shard")
+        .map(|shard| format!(", new shard {shard}"));
+    vec![
+        ("age", cell(row.number("age-ms").map(time))),
+        ("shard", cell(row.number("shard"))),
+        ("state", row.text("state").to_owned()),
+        (
+            "operation",
+            format!("{}{}", row.text("what"), new_shard.unwrap_or_default()),
+        ),
+        ("why", row.text("why").to_owned()),
+    ]
 }
 
 fn line(row: &Row) -> Line {
@@ -98,6 +174,7 @@ fn line(row: &Row) -> Line {
             "progress",
             bar(row.numbers("ready").len(), row.numbers("to").len()),
         ),
+        ("why", row.text("why").to_owned()),
     ]
 }
 

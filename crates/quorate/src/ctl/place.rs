@@ -75,12 +75,16 @@ pub(super) enum Place {
     /// Add stores to a group, or remove them from it
     #[command(subcommand)]
     Group(Group),
-    /// List the shards that are moving, with their progress
+    /// List the shards that are moving, with their progress and the reason
     #[command(
         after_help = "A shard is listed until it is on the stores of its group and its replicas have stopped changing. The \
-                      command also reports shards with too few replicas."
+                      command also reports splits and merges, shards with too few replicas, and what is needed but impossible."
     )]
-    Moves,
+    Moves {
+        /// List the scheduler's recent operations instead, including splits, merges and changes of leaders
+        #[arg(long)]
+        recent: bool,
+    },
 }
 
 #[derive(Subcommand, Debug)]
@@ -123,7 +127,8 @@ pub(super) fn run(target: &Target, place: Place, format: Format) -> Result<(), F
     let ids = |ids: Vec<u64>| ids.into_iter().map(|id| id.to_string());
     let (words, options): (Vec<String>, PlaceOptions) = match place {
         Place::Config { num } => return config(target, u64::try_from(num).ok(), format),
-        Place::Moves => return moves::print(target, format),
+        Place::Moves { recent: false } => return moves::print(target, format),
+        Place::Moves { recent: true } => return moves::print_recent(target, format),
         Place::Join { groups, options } => {
             let mut words = vec!["JOIN".to_owned()];
             for (group, stores) in groups {

@@ -212,6 +212,9 @@ wire! {
         /// The shard does not exist.
         #[error("ERR there is no shard with that id; `config` lists the shards")]
         UnknownShard = 116,
+        /// The shards that are to be merged belong to different groups.
+        #[error("ERR the shards are in different groups; move one of them to the other's group first")]
+        DifferentGroups = 205,
         /// The split slot is outside the shard, or is its first slot.
         #[error(
             "ERR the shard cannot be split there; choose one of the shard's slots other than its first"

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use quorate_raft::Term;
+use quorate_request::Address;
 use quorate_storage::{ClusterId, ShardId, StoreId};
 
 use crate::codec::wire;
@@ -156,6 +157,13 @@ wire! {
         /// Shards that are not where the config wants them, or whose membership is changing: a
         /// [`Bulk`](crate::Answer::Bulk) for [`decode_moves`](crate::decode_moves).
         Moves = 5,
+        /// The scheduling operations that are impossible, running, or have ended lately: a
+        /// [`Bulk`](crate::Answer::Bulk) for [`decode_operations`](crate::decode_operations).
+        Operations = 205,
+        /// Asks for the merge of the two shards that meet at this address. Answers Nil while they do, and then the id
+        /// of the shard that has the address ([`Answer::Int`](crate::Answer::Int)). Only the controller's leader
+        /// remembers the request, so the sender repeats it until it gets the id.
+        Merge(Address) = 206,
         /// Answers an [`ArchiveAnswer::Controller`](crate::ArchiveAnswer::Controller).
         ForArchiver = 96,
         /// The safe point, as an integer.

@@ -5,7 +5,8 @@ use bytes::Bytes;
 use crate::codec::{DecodeError, Reader, Usual, Wire, only, put_list, put_varint};
 use crate::stored::META_VERSION;
 use crate::{
-    CLUSTER_VERSION_MIN, LossRow, MoveRow, PlannedMove, Registered, ShardRow, StoreRecord, StoreRow,
+    CLUSTER_VERSION_MIN, LossRow, MoveRow, OperationRow, PlannedMove, Registered, ShardRow, StoreRecord,
+    StoreRow,
 };
 
 macro_rules! answers {
@@ -35,6 +36,7 @@ answers! {
     Shards: ShardRow, "shards", encode_shards, decode_shards;
     Plan: PlannedMove, "plan", encode_plan, decode_plan;
     Moves: MoveRow, "moves", encode_moves, decode_moves;
+    Operations: OperationRow, "operations", encode_operations, decode_operations;
     Losses: LossRow, "losses", encode_losses, decode_losses;
 }
 

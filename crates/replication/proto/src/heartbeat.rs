@@ -124,8 +124,7 @@ wire! {
         pub orders: Vec<Order> as AtMost<ORDERS_MAX>,
     }
 
-    /// A membership change or leadership transfer that the controller's schedulers request from a shard's leader; an
-    /// *operator* in PD's terms.
+    /// A change that the controller's schedulers request from a shard's leader; an *operator* in PD's terms.
     ///
     /// An order may be lost, delayed or duplicated without harm. The leader ignores it unless the shard has exactly the
     /// given epoch, and then treats it like an operator's request.
@@ -135,7 +134,8 @@ wire! {
         pub shard: ShardId,
         /// The epoch that the shard must have.
         pub epoch: Epoch,
-        /// The change: [`Manage::Change`] or [`Manage::Transfer`], never another one.
+        /// The change. Before [`Feature::ScheduledSplits`](crate::Feature::ScheduledSplits) it is a [`Manage::Change`]
+        /// or a [`Manage::Transfer`].
         pub wish: Manage,
     }
 

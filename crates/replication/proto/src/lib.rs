@@ -40,6 +40,7 @@ mod merge;
 mod messages;
 mod node;
 mod op;
+mod operations;
 mod oracle;
 pub mod ordered;
 mod peer;
@@ -79,9 +80,9 @@ pub use control::{
     ControlCommand, ControlQuery, FirstState, IDS_MAX, ShardLookup, TIMESTAMP_COUNT_BITS, TIMESTAMPS_MAX,
 };
 pub use controller_answers::{
-    decode_losses, decode_moves, decode_plan, decode_registered, decode_shards, decode_store_rows,
-    decode_stores, encode_losses, encode_moves, encode_plan, encode_registered, encode_shards,
-    encode_store_rows, encode_stores,
+    decode_losses, decode_moves, decode_operations, decode_plan, decode_registered, decode_shards,
+    decode_store_rows, decode_stores, encode_losses, encode_moves, encode_operations, encode_plan,
+    encode_registered, encode_shards, encode_store_rows, encode_stores,
 };
 pub use cross_shard::{CrossShard, Decide, Work};
 pub use disk::{DiskReport, DiskState};
@@ -106,6 +107,7 @@ pub use messages::{
 };
 pub use node::{NodeMessage, NodeSnapshotAck, NodeSnapshotChunk};
 pub use op::{ExpireCondition, Op, Ran, Run, RunIn, Split};
+pub use operations::{OperationRow, OperationState, Reason, Task};
 pub use oracle::{OracleAnswer, OracleQuery};
 pub use peer::{
     ForwardBody, Outcome, PeerMessage, RaftEnvelope, Request, Response, SessionRefusal, SnapshotAck,

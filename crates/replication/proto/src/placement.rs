@@ -7,7 +7,8 @@ use std::fmt;
 use quorate_request::{Address, Span};
 use quorate_storage::{ShardId, StoreId};
 
-use crate::codec::{ids, wire};
+use crate::Reason;
+use crate::codec::{Added, ids, wire};
 
 /// The number of a group: a set of stores that shards are placed on, not a Raft group. Operators choose it, from 1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
@@ -143,6 +144,9 @@ wire! {
         pub shard: ShardId,
         /// The group that is to hold it; none for the controller's shard.
         pub group: Option<GroupId>,
+        /// Why it moves. None for a change that was made by hand or ordered by an earlier leader of the controller,
+        /// and before [`Feature::UsageReports`](crate::Feature::UsageReports).
+        pub reason: Option<Reason> as Added,
         /// Stores that hold it and should not, in ascending order.
         pub from: Vec<StoreId>,
         /// Stores that will hold it, in ascending order; empty before the move has begun.

@@ -218,6 +218,8 @@ impl Query {
             Query::RunIn(_) | Query::ScanIn(_) | Query::Rest(_) => Some(Feature::Databases),
             Query::Control(ControlQuery::Users { .. }) => Some(Feature::Users),
             Query::Control(ControlQuery::SafePoint) => Some(Feature::OrderedKeys),
+            Query::Control(ControlQuery::Operations) => Some(Feature::UsageReports),
+            Query::Control(ControlQuery::Merge(_)) => Some(Feature::Merges),
             Query::Listing { .. } => Some(Feature::Corrections),
             Query::ReadIndex => Some(Feature::FollowerReads),
             Query::Archive(ArchiveQuery::EndedLog { .. }) => Some(Feature::Merges),

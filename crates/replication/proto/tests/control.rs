@@ -263,6 +263,7 @@ fn queries_have_the_bytes_that_are_documented() {
         (ControlQuery::Config { num: -1 }, "03 ffffffffffffffff"),
         (ControlQuery::Plan(PlacementCommand::Rebalance), "04 04"),
         (ControlQuery::Moves, "05"),
+        (ControlQuery::Operations, "cd"),
         (ControlQuery::SafePoint, "40"),
         (
             ControlQuery::Users {
@@ -336,6 +337,7 @@ fn answers_about_moves_come_back() {
     let moves = vec![MoveRow {
         shard: ShardId(7),
         group: Some(GroupId(2)),
+        reason: Some(quorate_proto::Reason::Space),
         from: vec![StoreId(1)],
         to: vec![StoreId(4), StoreId(5)],
         ready: vec![StoreId(4)],
@@ -346,4 +348,24 @@ fn answers_about_moves_come_back() {
         assert!(decode_moves(&bytes.slice(..end)).is_err(), "cut at {end}");
     }
     assert_eq!(decode_moves(&bytes), Ok(moves));
+}
+
+#[test]
+fn an_operation_has_its_task_reason_and_state() {
+    use quorate_proto::{OperationRow, OperationState, Reason, Task, decode_operations, encode_operations};
+    let rows = vec![OperationRow {
+        shard: ShardId(7),
+        leader: StoreId(2),
+        task: Task::Merge { right: ShardId(8) },
+        reason: Reason::Quiet,
+        state: OperationState::Done,
+        new_shard: Some(ShardId(9)),
+        age_ms: 5,
+    }];
+    let bytes = encode_operations(&rows);
+    assert_eq!(bytes[1..], [1, 7, 2, 4, 8, 16, 2, 1, 9, 5]);
+    for end in 0..bytes.len() {
+        assert!(decode_operations(&bytes.slice(..end)).is_err(), "cut at {end}");
+    }
+    assert_eq!(decode_operations(&bytes), Ok(rows));
 }

@@ -44,6 +44,17 @@ impl ServerConfig {
                 "without --cluster-secret-file or --tls-ca no peer encrypts",
             ),
             ("replace_after_s", !self.schedule, "schedule is off"),
+            ("split_by_load", !self.schedule, "schedule is off"),
+            (
+                "merge_after_s",
+                !self.schedule || self.split_bytes == 0,
+                "schedule is off, or split_bytes is 0",
+            ),
+            (
+                "move_busy_databases",
+                !self.schedule || !self.split_by_load || self.split_bytes == 0,
+                "schedule or split_by_load is off, or split_bytes is 0",
+            ),
             (
                 "cache_bytes",
                 self.cache_bytes > memory::usable_bytes() / 4,

@@ -347,6 +347,14 @@ settings! {
         schedule: Switch as bool = Switch::On;
         /// Time without a heartbeat from a store until its replicas are replaced on other stores.
         replace_after_s: Seconds as u32 = 1800, in 30..=2_592_000;
+        /// Whether shards are [split to spread their load](placement.md#automatic-splits-and-merges); the same on every node.
+        split_by_load: Switch as bool = Switch::On;
+        /// Time without much load until small shards that were split automatically are merged again. 0: only by hand.
+        merge_after_s: Seconds as u32 = 300, in 0..=2_592_000;
+        /// Whether a busy database gets a [shard of its own](placement.md#a-shard-for-one-database).
+        ///
+        /// `MOVE`, `COPY` and `SWAPDB` between it and another database then copy the keys, at most 64 MiB.
+        move_busy_databases: Switch as bool = Switch::Off;
     }
 
     "Upgrades" {

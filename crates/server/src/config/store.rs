@@ -31,6 +31,9 @@ impl Settings {
             split_bytes: self.split_bytes,
             schedule: self.schedule.then(|| Policy {
                 replace_after_us: u64::from(self.replace_after_s) * 1_000_000,
+                split_by_load: self.split_by_load,
+                move_databases: self.move_busy_databases,
+                merge_after_us: u64::from(self.merge_after_s) * 1_000_000,
                 ..Policy::default()
             }),
             hold_upgrades: self.hold_upgrades,

@@ -1,14 +1,17 @@
 //! `GET /v1/…`: what the controller and the nodes know, as JSON.
 
-use axum::extract::{Extension, RawQuery};
+use std::sync::Arc;
+
+use axum::extract::{Extension, RawQuery, State};
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::Response;
 use quorate_api::arguments::{self, Invalid};
 use quorate_api::{Done, Field, Request};
 use quorate_client::slots::slot_of;
-use quorate_proto::{ShardLookup, Subject};
+use quorate_proto::{Feature, ShardLookup, Subject};
 
-use super::node::{ApiError, Node, response_to};
+use super::node::{ApiError, Node, response_to, upgraded};
+use crate::status::Shared;
 
 /// Builds a request from a parsed argument, or a [`Request::Malformed`] if parsing failed.
 fn with<T>(request: fn(Option<T>) -> Request, argument: Result<T, Invalid>) -> Request {
@@ -20,6 +23,14 @@ fn with<T>(request: fn(Option<T>) -> Request, argument: Result<T, Invalid>) -> R
 
 pub(super) async fn moves(Extension(node): Extension<Node>) -> Result<Response, ApiError> {
     node.answer(Request::Moves).await
+}
+
+pub(super) async fn operations(
+    State(shared): State<Arc<Shared>>,
+    Extension(node): Extension<Node>,
+) -> Result<Response, ApiError> {
+    node.answer(upgraded(&shared, Feature::UsageReports, Request::Operations))
+        .await
 }
 
 pub(super) async fn hot_keys(Extension(node): Extension<Node>) -> Result<Response, ApiError> {

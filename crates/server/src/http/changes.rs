@@ -9,8 +9,8 @@ use axum::extract::rejection::BytesRejection;
 use axum::extract::{Extension, RawQuery, State};
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::Response;
-use quorate_api::Request;
-use quorate_proto::{GroupId, KeySpace, PlacementCommand, Service};
+use quorate_api::{Done, Request};
+use quorate_proto::{Answer, Feature, GroupId, KeySpace, PlacementCommand, Service};
 use quorate_request::Address;
 use quorate_storage::{ShardId, StoreId};
 use serde::Deserialize;
@@ -18,11 +18,11 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::api::parameters;
-use super::node::{ApiError, Node, json_response};
+use super::node::{ApiError, Node, json_response, upgraded};
 use crate::status::Shared;
 
 /// Each change, with an example of its body.
-pub(super) const CHANGES: [(&str, &str); 12] = [
+pub(super) const CHANGES: [(&str, &str); 13] = [
     ("join", r#"{"groups": {"2": [4, 5, 6]}}"#),
     ("leave", r#"{"groups": [2]}"#),
     ("move", r#"{"shard": 3, "group": 2}"#),
@@ -34,6 +34,7 @@ pub(super) const CHANGES: [(&str, &str); 12] = [
     ("remove", r#"{"store": 4}"#),
     ("transfer", r#"{"shard": 3, "store": 4}"#),
     ("split", r#"{"shard": 3, "slot": 5000}"#),
+    ("merge", r#"{"slot": 5000}"#),
     ("recover", r#"{"lost": [4, 5], "tokens": ["…"]}"#),
 ];
 
@@ -101,6 +102,7 @@ pub(super) async fn change(
         }
         _ if is_dry_run => return Err(ApiError::request(format!("/v1/{verb} has no dry run"))),
         Change::Plain(request) => drop(node.ask(request).await?),
+        Change::Merge(request) => return merge(&node, upgraded(&shared, Feature::Merges, request)).await,
         Change::Split(Split { shard, slot }) => {
             let before = end_of(&shared, shard);
             node.ask(Request::Split(ShardId(shard), slot)).await?;
@@ -139,6 +141,16 @@ async fn split_off(shared: &Shared, shard: u64, before: Option<Address>) -> Opti
     None
 }
 
+/// A merge may have to wait for a move, so the response does not wait for it. The caller repeats the request.
+async fn merge(node: &Node, request: Request) -> Result<Response, ApiError> {
+    if let Done::Answer(Answer::Int(shard)) = node.ask(request).await? {
+        return Ok(json_response(&json!({ "result": "ok", "shard": shard })));
+    }
+    let mut response = json_response(&json!({ "result": "requested" }));
+    *response.status_mut() = StatusCode::ACCEPTED;
+    Ok(response)
+}
+
 async fn place(node: &Node, command: PlacementCommand, is_dry_run: bool) -> Result<Response, ApiError> {
     let request = if is_dry_run { Request::Plan } else { Request::Place };
     match node.answer(request(command.clone())).await {
@@ -158,6 +170,7 @@ enum Change {
     /// A change that has no dry run and returns no data.
     Plain(Request),
     Split(Split),
+    Merge(Request),
     Recover(Recover),
 }
 
@@ -209,9 +222,23 @@ struct Split {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct SplitAt {
+struct AtSlot {
+    slot: u16,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct AtKey {
     key_space: String,
     key: String,
+}
+
+impl AtKey {
+    fn request(&self, request: fn(KeySpace, Vec<u8>) -> Request) -> Result<Request, ApiError> {
+        let space = self.key_space.parse().map_err(ApiError::request)?;
+        let key = crate::escaped_key::parse(&self.key).map_err(ApiError::request)?;
+        Ok(request(space, key))
+    }
 }
 
 #[derive(Deserialize)]
@@ -275,11 +302,12 @@ impl Change {
                 Change::Plain(Request::Transfer(ShardId(of.shard), StoreId(of.store)))
             }
             "split" if read::<Value>(body, verb)?.get("key_space").is_some() => {
-                let of: SplitAt = read(body, verb)?;
-                let space = of.key_space.parse::<KeySpace>().map_err(ApiError::request)?;
-                let key = crate::escaped_key::parse(&of.key).map_err(ApiError::request)?;
-                Change::Plain(Request::SplitAt(space, key))
+                Change::Plain(read::<AtKey>(body, verb)?.request(Request::SplitAt)?)
             }
+            "merge" if read::<Value>(body, verb)?.get("key_space").is_some() => {
+                Change::Merge(read::<AtKey>(body, verb)?.request(Request::MergeAt)?)
+            }
+            "merge" => Change::Merge(Request::Merge(read::<AtSlot>(body, verb)?.slot)),
             "split" => Change::Split(read(body, verb)?),
             "recover" => match read::<Recover>(body, verb)? {
                 of if of.lost.is_empty() => return Err(ApiError::request("`lost` names no store")),

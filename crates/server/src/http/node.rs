@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use quorate_api::arguments::Invalid;
 use quorate_api::{Done, Failed, Fault, Field, Request, Row, placement_words};
-use quorate_proto::PlacementCommand;
+use quorate_proto::{Feature, PlacementCommand};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use crate::calls::{CallSender, Caller, Dispatcher};
 use crate::explain::{Listed, explain};
+use crate::status::Shared;
 
 /// The most typed calls in progress. Further calls wait.
 const UNDER_WAY_MAX: usize = 8;
@@ -57,12 +59,24 @@ impl Node {
     }
 }
 
+/// Makes a request fail with a clear reason if the cluster's version is too old for it.
+pub(super) fn upgraded(shared: &Shared, feature: Feature, request: Request) -> Request {
+    if shared
+        .status()
+        .is_some_and(|status| status.cluster_version < feature.since())
+    {
+        let invalid = Invalid("ERR this is not possible until all nodes are upgraded");
+        return Request::Malformed(Box::new(request), invalid);
+    }
+    request
+}
+
 pub(super) fn response_to(done: Done) -> Response {
     json_response(&match done {
         Done::Ok => json!({ "result": "ok" }),
         Done::Config(num) => json!({ "config": num }),
         Done::Listed(field) => value(field),
-        Done::Answer(_) | Done::TooLong => unreachable!("no route concerns ordered keys"),
+        Done::Answer(_) | Done::TooLong => unreachable!("a route that gets an answer converts it itself"),
     })
 }
 

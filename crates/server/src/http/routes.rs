@@ -18,7 +18,7 @@ use crate::status::Shared;
 const BODY_BYTES_MAX: usize = 64 << 10;
 
 /// The `GET` routes: path, description and handler.
-fn lookups() -> [(&'static str, &'static str, MethodRouter<Arc<Shared>>); 17] {
+fn lookups() -> [(&'static str, &'static str, MethodRouter<Arc<Shared>>); 18] {
     [
         ("/", "a page for people", get(page::page)),
         (
@@ -62,6 +62,11 @@ fn lookups() -> [(&'static str, &'static str, MethodRouter<Arc<Shared>>); 17] {
             get(api::shards),
         ),
         ("/v1/moves", "the shards that are moving", get(api::moves)),
+        (
+            "/v1/operations",
+            "what the scheduler has done lately, does, or cannot do, and why",
+            get(api::operations),
+        ),
         (
             "/v1/hotkeys",
             "the keys that were used most in the last minute",

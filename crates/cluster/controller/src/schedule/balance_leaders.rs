@@ -1,13 +1,17 @@
-//! The leader balancer: evens out the number of shards that each store leads. Load takes priority, so `hot_shards` may
-//! leave the numbers unequal.
+//! The leader balancer: evens out the number of shards that each store leads. Load takes priority, and so does
+//! distance, so the numbers may stay unequal.
 
+use quorate_proto::{Reason, Task};
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::CONTROLLER;
 
+use super::Operator;
 use super::balance_shards::DEAD_BAND;
+use super::far_leaders::is_near;
 use super::hot_shards::improves_load;
-use super::view::{ClusterView, Condition, Load, ShardView};
-use super::{Operator, Reason, Task};
+use super::load::Load;
+use super::usage::work_of;
+use super::view::{ClusterView, Condition, ShardView};
 
 /// Members that could lead the shard instead of its leader.
 pub(super) fn targets(view: &ClusterView, of: &ShardView) -> impl Iterator<Item = StoreId> {
@@ -18,15 +22,27 @@ pub(super) fn targets(view: &ClusterView, of: &ShardView) -> impl Iterator<Item 
     members.map(|member| member.store).filter(can)
 }
 
+/// Whether a transfer to `to` neither undoes a recent one, nor gives a reason for another by load or distance.
+fn is_harmless(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView, to: StoreId) -> bool {
+    let (leader_us, follower_us) = work_of(view, of);
+    let keeps_work_even = load.group_of(view, shard).is_none_or(|group| {
+        let usage = &load.usage;
+        usage.tolerates_work(view, &group.usage, (of.leader, to), leader_us - follower_us)
+    });
+    !of.figures.keeps_leader && keeps_work_even && is_near(view, &Vec::from_iter(of.stores()), to)
+}
+
 /// Transfers the leadership if the leader's store is draining, or leads at least `DEAD_BAND` more shards than another
 /// member's store.
 pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> Option<Operator> {
-    let to: StoreId = targets(view, of).min_by_key(|store| (load.leaders(*store), *store))?;
     let is_leaving = view.condition(of.leader) == Condition::Draining;
+    let has_fewer = |store: StoreId| load.leaders(store) + DEAD_BAND <= load.leaders(of.leader);
+    let is_wanted = |to: &StoreId| is_leaving || has_fewer(*to) && is_harmless(view, load, shard, of, *to);
+    let to = targets(view, of)
+        .filter(is_wanted)
+        .min_by_key(|store| (load.leaders(*store), *store))?;
     // A new leader of the controller has to learn the whole cluster again, so that shard is not moved for balance.
-    let is_uneven = load.leaders(to) + DEAD_BAND <= load.leaders(of.leader)
-        && shard != CONTROLLER
-        && improves_load(load, of, to);
+    let is_uneven = shard != CONTROLLER && improves_load(load, of, to);
     (is_leaving || is_uneven).then_some(Operator {
         shard,
         epoch: of.epoch,

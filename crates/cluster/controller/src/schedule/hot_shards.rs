@@ -1,14 +1,17 @@
-//! The hot shard scheduler: spreads the leaders of busy shards, so that no store serves much more traffic than another.
+//! Spreads the leaders of busy shards by their numbers of requests, in a cluster whose version is too old for heartbeats
+//! to report work. In a newer one `balance_work` takes its place.
 //!
 //! A leadership moves only to a store whose load, including that shard, stays clearly below the current leader's.
 //! Moving it back would then make things worse, so it cannot oscillate. A shard that outweighs all others together
 //! stays where it is; only a split helps there.
 
+use quorate_proto::{Reason, Task};
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::CONTROLLER;
 
-use super::view::{ClusterView, Load, ShardView};
-use super::{Operator, Reason, Task, balance_leaders};
+use super::load::Load;
+use super::view::{ClusterView, ShardView};
+use super::{Operator, balance_leaders};
 
 /// The operations per second at which a shard counts as hot.
 const HOT: u64 = 500;

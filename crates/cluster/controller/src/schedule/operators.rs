@@ -3,25 +3,27 @@
 //! Each run plans from scratch; an operator that is planned again keeps its age. A shard has at most one operator,
 //! which ends in one of four ways:
 //!
-//! - done: the shard has the intended members or leader;
+//! - done: the shard has the intended members, leader or borders;
 //! - obsolete: the shard has changed in another way, or the schedulers no longer want the change;
-//! - failed: the shard rolled the change back (M2);
+//! - failed: the shard rolled the change back (M2), or abandoned the merge;
 //! - timed out: the shard's leader did not begin or finish in time.
 //!
-//! After a failure or a timeout, the shard is left alone with exponential backoff, and later operators prefer other
-//! targets than the one that failed.
+//! After a move has failed or timed out, the shard is left alone with exponential backoff, and later operators prefer
+//! other targets than the one that failed. A failed split or merge delays only the next split or merge (see `trends`).
 //!
 //! Codes such as M2 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_proto::Order;
+use quorate_proto::{OperationRow, OperationState, Order, Task, Unsplittable};
+use quorate_request::Span;
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::Counters;
 use quorate_store::rsm::Limits;
 
-use super::view::{ClusterView, ShardView};
-use super::{Operator, Task, operators};
+use super::journal::count_done;
+use super::view::ClusterView;
+use super::{Findings, Operator, plan};
 
 /// Microseconds within which a shard's leader must begin an operator.
 pub const BEGIN_US: u64 = 30_000_000;
@@ -52,6 +54,8 @@ pub struct Running {
     pub since_us: u64,
     /// Whether the shard's leader has begun.
     pub has_begun: bool,
+    /// The shard's span when the operator was planned.
+    pub(super) span: Span,
     /// The shard's leader when the operator was planned.
     led_by: StoreId,
     /// The shard's members when the operator was planned.
@@ -77,9 +81,31 @@ enum Progress {
 }
 
 impl Running {
-    fn progress(&self, now_us: u64, of: Option<&ShardView>) -> Progress {
+    pub(crate) fn row(&self, state: OperationState) -> OperationRow {
+        self.operator.row(self.led_by, state)
+    }
+
+    /// The shard that a merge or the move of a database has made, if it has reported.
+    fn new_shard(&self, view: &ClusterView) -> Option<ShardId> {
+        let span = match self.operator.task {
+            Task::Merge { .. } if !view.shards.contains_key(&self.operator.shard) => self.span.clone(),
+            Task::MoveDatabase { database } => Unsplittable::Database(database).span(),
+            _ => return None,
+        };
+        let mut shards = view.shards.iter();
+        shards
+            .find(|(_, of)| of.span.covers(&span))
+            .map(|(shard, _)| *shard)
+    }
+
+    fn progress(&self, now_us: u64, view: &ClusterView) -> Progress {
+        if self.new_shard(view).is_some() {
+            return Progress::Done;
+        }
         let age_us = now_us.saturating_sub(self.since_us);
-        let bound_us = if self.has_begun { END_US } else { BEGIN_US };
+        // Reports do not show that the move of a database has begun.
+        let may_have_begun = self.has_begun || matches!(self.operator.task, Task::MoveDatabase { .. });
+        let bound_us = if may_have_begun { END_US } else { BEGIN_US };
         let late = |progress| {
             if age_us >= bound_us {
                 Progress::TimedOut
@@ -88,13 +114,29 @@ impl Running {
             }
         };
         // The shard is not in the map at the moment: another one may have claimed its slots.
-        let Some(of) = of else {
-            return late(Progress::Waits);
+        let Some(of) = view.shards.get(&self.operator.shard) else {
+            let is_split = matches!(self.operator.task, Task::Split { .. });
+            return if is_split {
+                Progress::Done
+            } else {
+                late(Progress::Waits)
+            };
         };
         let is_version = of.epoch.version == self.operator.epoch.version;
         let is_epoch = of.epoch == self.operator.epoch;
         let is_wish_taken = of.epoch.conf_ver == self.operator.epoch.conf_ver + 1;
         match &self.operator.task {
+            Task::Split { .. } if of.span != self.span => Progress::Done,
+            Task::Merge { .. } if of.is_merging => late(Progress::UnderWay),
+            // An abandoned merge raises the version.
+            Task::Merge { .. } if self.has_begun || !is_version && of.span == self.span => Progress::Failed,
+            Task::Split { .. } | Task::Merge { .. } | Task::MoveDatabase { .. } => {
+                if is_epoch {
+                    late(Progress::Waits)
+                } else {
+                    Progress::Obsolete
+                }
+            }
             Task::Leader { to } if of.leader == *to => Progress::Done,
             Task::Leader { .. } if !is_epoch || of.leader != self.led_by => Progress::Obsolete,
             Task::Leader { .. } => late(Progress::Waits),
@@ -156,8 +198,14 @@ impl Operators {
             .collect()
     }
 
-    /// Ends operators that are done or have failed, and runs the schedulers.
-    pub fn round(&mut self, now_us: u64, mut view: ClusterView, limits: &Limits, counters: &mut Counters) {
+    /// Runs the schedulers, after [`Operators::settle`] has seen the same shards.
+    pub fn round(
+        &mut self,
+        now_us: u64,
+        mut view: ClusterView,
+        limits: &Limits,
+        counters: &mut Counters,
+    ) -> Findings {
         if view.is_cut_off() {
             self.cut_off_us = Some(now_us);
         } else if self
@@ -166,13 +214,13 @@ impl Operators {
         {
             view.replace_nobody();
         }
-        self.settle(now_us, &view, counters);
         self.mark(now_us, &mut view);
         let running = std::mem::take(&mut self.running).into_iter();
         let (begun, mut waiting): (BTreeMap<_, _>, BTreeMap<_, _>) =
             running.partition(|(_, running)| running.has_begun);
         self.running = begun;
-        for operator in operators(&view, limits) {
+        let (operators, findings) = plan(&view, limits);
+        for operator in operators {
             let shard = operator.shard;
             let Some(of) = view.shards.get(&shard) else {
                 continue;
@@ -193,6 +241,7 @@ impl Operators {
             let running = Running {
                 since_us,
                 has_begun: false,
+                span: of.span.clone(),
                 led_by: of.leader,
                 held_by: of.members.iter().map(|member| member.store).collect(),
                 operator,
@@ -202,15 +251,24 @@ impl Operators {
         // The operators left in `waiting` were not planned again.
         counters.operators_void += waiting.len() as u64;
         self.validate(&view, limits);
+        findings
     }
 
-    fn settle(&mut self, now_us: u64, view: &ClusterView, counters: &mut Counters) {
+    /// Ends the operators that are done, obsolete or have failed. Returns those that are done or have failed, each with
+    /// the span that its shard had.
+    pub fn settle(
+        &mut self,
+        now_us: u64,
+        view: &ClusterView,
+        counters: &mut Counters,
+    ) -> Vec<(Span, OperationRow)> {
+        let mut ended = Vec::new();
         let shards: Vec<ShardId> = self.running.keys().copied().collect();
         for shard in shards {
             let Some(running) = self.running.get_mut(&shard) else {
                 continue;
             };
-            match running.progress(now_us, view.shards.get(&shard)) {
+            let state = match running.progress(now_us, view) {
                 Progress::Waits => continue,
                 Progress::UnderWay => {
                     running.has_begun = true;
@@ -218,22 +276,36 @@ impl Operators {
                 }
                 Progress::Done => {
                     counters.operators_done += 1;
+                    count_done(&running.operator.task, running.operator.reason, counters);
                     self.backoffs.remove(&shard);
+                    Some(OperationState::Done)
                 }
-                Progress::Obsolete => counters.operators_void += 1,
+                Progress::Obsolete => {
+                    counters.operators_void += 1;
+                    None
+                }
                 Progress::Failed => {
                     counters.operators_failed += 1;
                     self.back_off(now_us, shard);
+                    Some(OperationState::Failed)
                 }
                 Progress::TimedOut => {
                     counters.operators_timed_out += 1;
                     self.back_off(now_us, shard);
+                    Some(OperationState::Failed)
                 }
+            };
+            if let Some((running, state)) = self.running.remove(&shard).zip(state) {
+                let row = OperationRow {
+                    new_shard: running.new_shard(view),
+                    ..running.row(state)
+                };
+                ended.push((running.span, row));
             }
-            self.running.remove(&shard);
         }
         self.backoffs
             .retain(|_, backoff| now_us < backoff.until_us.max(backoff.avoid_until_us));
+        ended
     }
 
     fn back_off(&mut self, now_us: u64, shard: ShardId) {
@@ -246,6 +318,7 @@ impl Operators {
         match &running.operator.task {
             Task::Members { add, .. } => avoid.extend(add),
             Task::Leader { to } => _ = avoid.insert(*to),
+            Task::Split { .. } | Task::Merge { .. } | Task::MoveDatabase { .. } => return,
         }
         let backoff_us = (REST_US << (failures - 1).min(16)).min(END_US);
         let backoff = Backoff {
@@ -263,9 +336,11 @@ impl Operators {
             let Some(of) = view.shards.get_mut(shard) else {
                 continue;
             };
-            of.is_changing = true;
             // Count members as they will be when the operator is done.
             if let Task::Members { add, remove } = &running.operator.task {
+                of.is_changing = true;
+                of.leaving.clone_from(remove);
+                of.successor = running.operator.successor(of.leader);
                 of.members.retain(|member| !remove.contains(&member.store));
                 for store in add {
                     if of.members.iter().all(|member| member.store != *store) {

@@ -1,14 +1,34 @@
 //! The replica checker: every shard has the right number of replicas, on stores of its store group that are up.
 
+use quorate_proto::{Reason, Task};
 use quorate_storage::{ShardId, StoreId};
 
+use super::Operator;
+use super::load::Load;
 use super::spread_zones::is_worth_waiting;
-use super::view::{ClusterView, Condition, Load, ShardView};
-use super::{Operator, Reason, Task};
+use super::view::{ClusterView, Condition, ShardView};
 
 /// Returns an operator that repairs the shard, if it needs one. One operator fixes as many faults as there are stores
 /// for. A replica is removed only if it is surplus or gets a replacement.
 pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> Option<Operator> {
+    repair(view, load, shard, of, |store| {
+        load.usage.has_room(view, store, of, 0)
+    })
+}
+
+/// The repair that the shard would get if disks had room for it, and does not get now.
+pub(super) fn blocked(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> Option<Operator> {
+    let wanted = repair(view, load, shard, of, |_| true)?;
+    check(view, load, shard, of).is_none().then_some(wanted)
+}
+
+fn repair(
+    view: &ClusterView,
+    load: &Load,
+    shard: ShardId,
+    of: &ShardView,
+    has_room: impl Fn(StoreId) -> bool,
+) -> Option<Operator> {
     let group = load.group_of(view, shard)?;
     let members: Vec<StoreId> = of.members.iter().map(|member| member.store).collect();
     let wanted = group.wanted(view, shard, members.len());
@@ -33,6 +53,7 @@ pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardV
             view.condition(store) == Condition::Slow,
             neighbors,
             has_failed,
+            !load.usage.welcomes(view, store, of),
             load.replicas(store),
             store,
         )
@@ -42,10 +63,11 @@ pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardV
         |store: StoreId| !can_wait && view.condition(store) == Condition::Slow && !members.contains(&store);
     let mut add = Vec::new();
     while stays.len() < wanted {
-        let targets =
-            group.stores.iter().copied().filter(|store| {
-                (can_join(view, of, *store) || is_last_resort(*store)) && !stays.contains(store)
-            });
+        let targets = group.stores.iter().copied().filter(|store| {
+            (can_join(view, of, *store) || is_last_resort(*store))
+                && !stays.contains(store)
+                && has_room(*store)
+        });
         let Some(best) = targets.min_by_key(|store| rank(*store, &stays)) else {
             break;
         };
@@ -100,12 +122,8 @@ pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardV
     if can_wait && is_worth_waiting(view, group, of, &stays) {
         return None;
     }
-    Some(Operator {
-        shard,
-        epoch: of.epoch,
-        task: Task::Members { add, remove },
-        reason: reason.unwrap_or(Reason::Missing),
-    })
+    let reason = reason.unwrap_or(Reason::Missing);
+    Some(Operator::new(shard, of, Task::Members { add, remove }, reason))
 }
 
 /// Whether a store can get a new replica of the shard.
@@ -114,8 +132,8 @@ fn can_join(view: &ClusterView, of: &ShardView, store: StoreId) -> bool {
     view.condition(store) == Condition::Up && !is_member
 }
 
-/// The best member to remove: one whose store is not up, then one that lags, then one that shares its zone, then the
-/// one on the fullest store. The leader comes last.
+/// The best member to remove: one whose store is not up, then one that lags, then one that shares its zone, then one
+/// on a disk that is filling, then the one on the store with the most replicas. The leader comes last.
 fn worst_member(view: &ClusterView, load: &Load, stays: &[StoreId], of: &ShardView) -> Option<StoreId> {
     stays.iter().copied().max_by_key(|store| {
         (
@@ -123,6 +141,7 @@ fn worst_member(view: &ClusterView, load: &Load, stays: &[StoreId], of: &ShardVi
             view.condition(*store) != Condition::Up,
             of.lags(*store),
             view.same_zone(*store, stays),
+            load.usage.is_filling(view, *store),
             load.replicas(*store),
             *store,
         )

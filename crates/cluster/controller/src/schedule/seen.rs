@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use quorate_proto::{Config, MemberRole, ShardHeartbeat, StoreState};
 use quorate_storage::StoreId;
+use quorate_store::StoreOptions;
 
+use super::figures::{RoundTrips, ShardFigures, StoreFigures};
 use super::view::{ClusterView, Condition, MemberView, ShardView, StoreView};
 use crate::liveness::Liveness;
 use crate::shard_map::ShardMap;
@@ -21,7 +23,7 @@ pub struct StoreInfo {
     pub controls: bool,
 }
 
-/// The replicated state that the schedulers need.
+/// The replicated state and the settings that the schedulers need.
 #[derive(Clone, Debug)]
 pub struct Cluster<'a> {
     /// Which store group is to hold which shard.
@@ -30,14 +32,17 @@ pub struct Cluster<'a> {
     pub replicas: usize,
     /// All stores that were not removed.
     pub stores: BTreeMap<StoreId, StoreInfo>,
-    /// Microseconds of silence after which a store is replaced.
-    pub replace_after_us: u64,
+    /// The settings of the store that leads the controller.
+    pub options: &'a StoreOptions,
+    /// Whether the cluster's version lets heartbeats report usage, and the controller order splits and merges.
+    pub has_usage: bool,
 }
 
 /// All inputs of [`seen`] other than the shards' reports. Compared to skip runs that would find nothing new.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct SchedulerInputs {
     config: u64,
+    has_usage: bool,
     stores: BTreeMap<StoreId, StoreView>,
     states: Vec<StoreState>,
 }
@@ -46,6 +51,7 @@ impl SchedulerInputs {
     pub(crate) fn of(now_us: u64, cluster: &Cluster<'_>, liveness: &Liveness) -> Self {
         Self {
             config: cluster.config.num,
+            has_usage: cluster.has_usage,
             stores: store_views(now_us, cluster, liveness),
             states: cluster
                 .stores
@@ -57,10 +63,11 @@ impl SchedulerInputs {
 }
 
 fn store_views(now_us: u64, cluster: &Cluster<'_>, liveness: &Liveness) -> BTreeMap<StoreId, StoreView> {
+    let replace_after_us = cluster.options.schedule.unwrap_or_default().replace_after_us;
     let condition = |store: StoreId, info: &StoreInfo| {
         let with_space = liveness.last(store).filter(|last| !last.is_full);
         match liveness.state(now_us, store) {
-            _ if liveness.silent_us(now_us, store) >= cluster.replace_after_us => Condition::Down,
+            _ if liveness.silent_us(now_us, store) >= replace_after_us => Condition::Down,
             _ if info.is_draining => Condition::Draining,
             StoreState::Up if with_space.is_some_and(|last| last.is_slow) => Condition::Slow,
             StoreState::Up if with_space.is_some() => Condition::Up,
@@ -73,20 +80,21 @@ fn store_views(now_us: u64, cluster: &Cluster<'_>, liveness: &Liveness) -> BTree
             is_silent: liveness.state(now_us, *store) == StoreState::Down,
             zone: info.zone.clone(),
             controls: info.controls,
+            figures: StoreFigures::default(),
         };
         (*store, view)
     };
     cluster.stores.iter().map(view).collect()
 }
 
-/// Combines the replicated state with the heartbeats into the schedulers' view.
+/// Combines the replicated state with the heartbeats into the schedulers' view, as yet without figures.
 #[must_use]
 pub fn seen(now_us: u64, cluster: &Cluster<'_>, map: &ShardMap, liveness: &Liveness) -> ClusterView {
     let is_up = |store: StoreId| liveness.state(now_us, store) == StoreState::Up;
     let shards = map.all().filter_map(|known| {
         let last = &known.last;
         let mut view = shard_view(last, known.load)?;
-        view.is_resting = !is_up(view.leader);
+        view.is_resting = !is_up(view.leader) || view.is_merging;
         Some((last.shard, view))
     });
     ClusterView {
@@ -94,6 +102,12 @@ pub fn seen(now_us: u64, cluster: &Cluster<'_>, map: &ShardMap, liveness: &Liven
         replicas: cluster.replicas,
         stores: store_views(now_us, cluster, liveness),
         shards: shards.collect::<BTreeMap<_, _>>(),
+        is_automatic: cluster.options.schedule.is_some(),
+        policy: cluster.options.schedule.unwrap_or_default(),
+        split_bytes: cluster.options.split_bytes,
+        is_busy: false,
+        round_trips_us: RoundTrips::new(),
+        merge_requests: BTreeSet::new(),
     }
 }
 
@@ -107,7 +121,16 @@ fn shard_view(last: &ShardHeartbeat, load: u64) -> Option<ShardView> {
         is_pending: member.is_pending,
         is_joining: matches!(member.role, MemberRole::Learner | MemberRole::Incoming),
     };
+    let leaving = last
+        .members
+        .iter()
+        .filter(|member| member.role == MemberRole::Outgoing);
     Some(ShardView {
+        span: last.span.clone(),
+        leaving: leaving.map(|member| member.store).collect(),
+        successor: None,
+        is_merging: last.usage.as_ref().is_some_and(|usage| usage.is_merging),
+        figures: ShardFigures::default(),
         epoch: last.epoch,
         leader: last.leader_store()?,
         members: stays.map(member).collect(),

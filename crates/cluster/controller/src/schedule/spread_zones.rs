@@ -6,11 +6,13 @@
 
 use std::cmp::Reverse;
 
+use quorate_proto::{Reason, Task};
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::CONTROLLER;
 
-use super::view::{ClusterView, Condition, Group, Load, ShardView};
-use super::{Operator, Reason, Task};
+use super::Operator;
+use super::load::{Group, Load};
+use super::view::{ClusterView, Condition, ShardView};
 
 /// Moves a replica from the shard's fullest zone to its emptiest, however many replicas the store there has already.
 pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardView) -> Option<Operator> {
@@ -38,7 +40,7 @@ pub(super) fn check(view: &ClusterView, load: &Load, shard: ShardId, of: &ShardV
     if neighbors == 0 || members.iter().any(|store| *store != from && is_unsound(*store)) {
         return None;
     }
-    let is_free = |store: &StoreId| !members.contains(store);
+    let is_free = |store: &StoreId| !members.contains(store) && load.usage.has_ample_room(view, *store, of);
     let emptier = group.up_by_zone.iter().filter_map(|stores| {
         let mut free = stores.iter().copied().filter(is_free).peekable();
         let there = view.same_zone(*free.peek()?, &members);

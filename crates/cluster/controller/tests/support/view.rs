@@ -3,10 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_controller::{ClusterView, Condition, MemberView, Operator, ShardView, StoreView, Task};
+use quorate_controller::{
+    ClusterView, Condition, MemberView, Operator, RoundTrips, ShardFigures, ShardView, StoreFigures,
+    StoreView, Task,
+};
 use quorate_proto::{Config, Epoch, GroupId, Place};
 use quorate_request::Span;
 use quorate_storage::{ShardId, StoreId};
+use quorate_store::rsm::Policy;
 
 /// A cluster with one group of stores 1 to `stores`, all up, and no shards.
 pub(crate) fn cluster(stores: u64, replicas: usize) -> ClusterView {
@@ -16,6 +20,7 @@ pub(crate) fn cluster(stores: u64, replicas: usize) -> ClusterView {
         is_silent: false,
         zone: Bytes::new(),
         controls: true,
+        figures: StoreFigures::default(),
     };
     ClusterView {
         config: Config {
@@ -26,6 +31,12 @@ pub(crate) fn cluster(stores: u64, replicas: usize) -> ClusterView {
         replicas,
         stores: ids.map(|id| (StoreId(id), store.clone())).collect(),
         shards: BTreeMap::new(),
+        is_automatic: true,
+        policy: Policy::default(),
+        split_bytes: 4 << 30,
+        is_busy: false,
+        round_trips_us: RoundTrips::new(),
+        merge_requests: BTreeSet::new(),
     }
 }
 
@@ -48,8 +59,13 @@ pub(crate) fn add_shard(view: &mut ClusterView, stores: &[u64]) -> ShardId {
         },
         leader: StoreId(stores[0]),
         members: stores.iter().map(member).collect(),
+        span: Span::NONE,
+        leaving: Vec::new(),
+        successor: None,
         is_changing: false,
+        is_merging: false,
         load: 0,
+        figures: ShardFigures::default(),
         is_resting: false,
         avoid: BTreeSet::new(),
     };
@@ -86,6 +102,7 @@ pub(crate) fn carry_out(view: &mut ClusterView, operators: Vec<Operator>) {
                 assert!(members.any(|member| member.store == to && !member.is_pending));
                 of.leader = to;
             }
+            task => panic!("{task:?} although no shard has a size or work"),
         }
     }
 }

@@ -1,10 +1,10 @@
-//! Orders from the controller's schedulers: move a replica, or transfer a leadership. The controller's leader sends
-//! them in its answers to heartbeats. The shard's leader carries them out in the same way as an administrator's
-//! requests (rules M).
+//! Orders from the controller's schedulers: move a replica, transfer a leadership, split or merge. The controller's
+//! leader sends them in its answers to heartbeats. The shard's leader carries them out in the same way as an
+//! administrator's requests (rules M).
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 
-use quorate_proto::{ControlCommand, Manage, Order};
+use quorate_proto::{ControlCommand, Feature, Manage, Order};
 use quorate_storage::StoreId;
 
 use super::heartbeats::leadership;
@@ -30,10 +30,8 @@ impl Control {
         leadership: Leadership,
         store: StoreId,
     ) -> Vec<Order> {
-        let Some(policy) = &host.options.schedule else {
-            return Vec::new();
-        };
-        self.machine.orders(leadership, store, policy, &mut host.counters)
+        self.machine
+            .orders(leadership, store, &host.options, &mut host.counters)
     }
 
     /// On the controller's leader: proposes commands that record in the log what heartbeats have reported. Proposes a
@@ -50,6 +48,8 @@ impl Control {
             for command in due.into_iter().take(RECORDS_MAX) {
                 host.actions.ask_controller(command, Purpose::Record);
             }
+        } else {
+            host.counters.repairs_blocked = 0;
         }
     }
 }
@@ -57,8 +57,8 @@ impl Control {
 /// Carries out an order.
 ///
 /// The controller may have acted on stale information. The order is therefore dropped unless this store leads the
-/// shard, and the shard still has the epoch that the order was made for. Every split and membership change raises the
-/// epoch.
+/// shard, and the shard still has the epoch that the order was made for. Every split, merge and membership change raises
+/// the epoch.
 pub(crate) fn take_order(
     host: &mut Host,
     shards: &mut Shards,
@@ -71,7 +71,14 @@ pub(crate) fn take_order(
         // A leader may not know the newest members before it has applied an entry of its term.
         replica.serves() && replica.applied().term == replica.raft.term() && is_current
     });
-    let is_order = matches!(order.wish, Manage::Change { .. } | Manage::Transfer { .. });
+    // This store may learn of a new cluster version later than the controller does.
+    let is_order = match order.wish {
+        Manage::Change { .. } | Manage::Transfer { .. } => true,
+        Manage::Split { ids: None, .. } | Manage::SplitByLoad => host.knows(Feature::ScheduledSplits),
+        Manage::SplitAt(_) => host.knows(Feature::MovableDatabases),
+        Manage::Merge { .. } => host.knows(Feature::Merges),
+        Manage::Split { .. } | Manage::Abort => false,
+    };
     let Some(at) = at.filter(|_| is_order && !host.is_stopping()) else {
         host.counters.orders_void += 1;
         return Ok(());

@@ -1,6 +1,6 @@
 //! The model of shard 0: passes the controller's commands and queries to its state machine.
 
-use quorate_proto::{ControlCommand, Op, Outcome, Query};
+use quorate_proto::{ControlCommand, ControlQuery, Op, Outcome, Query};
 
 use super::context::{Context, ShardState};
 use super::rsm::{Leadership, Response};
@@ -59,6 +59,9 @@ pub(super) fn serve(context: &mut Context<'_>, query: &Query) -> Served {
     let Some(leadership) = leadership(&context.shard, context.times) else {
         return Served::ELSEWHERE;
     };
+    if let Query::Control(ControlQuery::Merge(border)) = query {
+        context.machine.take_merge_request(leadership, border);
+    }
     let response = match query {
         Query::Control(query) => Response::Answer(context.machine.query(leadership, query)),
         Query::Timestamps { count } | Query::TxnTimestamps { count } => {

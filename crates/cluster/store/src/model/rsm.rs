@@ -15,10 +15,12 @@ use quorate_proto::{
     Order, Recovery, Survivor, UnsplittableSet, Users,
 };
 use quorate_raft::Term;
+use quorate_request::Address;
 use quorate_storage::engine::{EngineError, Pair, View};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::counters::Counters;
+use crate::io::StoreOptions;
 
 /// The shard that hosts the controller.
 pub const CONTROLLER: ShardId = ShardId(0);
@@ -51,7 +53,7 @@ pub struct Limits {
     pub changes: usize,
     /// Replicas on their way to one store.
     pub incoming: usize,
-    /// Leaders that one round may move.
+    /// Leaders that one round may move, and also shards that it may split or merge.
     pub leaders: usize,
 }
 
@@ -64,6 +66,16 @@ pub struct Policy {
     pub round_us: u64,
     /// How many changes may be under way.
     pub limits: Limits,
+    /// Microseconds over which loads are averaged, and for which a load must last before anything is done about it.
+    pub load_window_us: u64,
+    /// The work of all leaders together, in microseconds per second, from which on a cluster counts as having load.
+    pub busy_us: u64,
+    /// Whether shards are split to spread their load.
+    pub split_by_load: bool,
+    /// Whether a busy database is moved to a dedicated shard.
+    pub move_databases: bool,
+    /// Microseconds for which two small neighbors must have had little load before they are merged. 0 means never.
+    pub merge_after_us: u64,
 }
 
 impl Default for Policy {
@@ -76,6 +88,11 @@ impl Default for Policy {
                 incoming: 4,
                 leaders: 16,
             },
+            load_window_us: 8_000_000,
+            busy_us: 1_000,
+            split_by_load: true,
+            move_databases: false,
+            merge_after_us: 300_000_000,
         }
     }
 }
@@ -130,9 +147,13 @@ pub trait StateMachine: Send {
         &mut self,
         leadership: Leadership,
         store: StoreId,
-        policy: &Policy,
+        options: &StoreOptions,
         counters: &mut Counters,
     ) -> Vec<Order>;
+
+    /// Takes a request to merge the shards that meet at `border`, before [`StateMachine::query`] answers it. Like
+    /// heartbeats, it is neither replicated nor stored.
+    fn take_merge_request(&mut self, _leadership: Leadership, _border: &Address) {}
 
     /// Takes a store's report on its replicas that have no leader. Like heartbeats, it is neither replicated nor
     /// stored.

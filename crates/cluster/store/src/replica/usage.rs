@@ -29,8 +29,8 @@ impl Replica {
         ShardUsage {
             work: self.load.work(self.tenure(), has_databases),
             has_load_border: self.load_border().is_some(),
-            is_start_automatic: false,
-            is_merging: false,
+            is_start_automatic: self.descriptor().merge_state.is_start_automatic,
+            is_merging: self.is_merging(),
         }
     }
 }

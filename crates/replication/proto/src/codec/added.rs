@@ -44,6 +44,7 @@ macro_rules! added {
     )+};
 }
 
+added!(Option<crate::Reason>);
 added!(bool, u64, Assertion, LockOptions);
 added!(Option<crate::ShardUsage>, Option<crate::StoreUsage>);
 added!(crate::MergeState);

@@ -222,6 +222,7 @@ impl Gen {
         MoveRow {
             shard: self.shard(),
             group: self.option(Gen::group),
+            reason: None,
             from: self.list(Gen::store),
             to: self.list(Gen::store),
             ready: self.list(Gen::store),

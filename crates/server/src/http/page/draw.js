@@ -97,8 +97,25 @@ function drawMoves({ told }) {
     ["From nodes", "", (move) => move.from.join(", ") || NONE],
     ["To nodes", "", (move) => move.to.join(", ") || NONE],
     ["Progress", "", progress],
+    ["Why", "wide", (move) => move.why],
     ["To copy", "number.wide", (move) => bytes(move.to.length ? move["bytes-total"] : null)],
   ], [[null, moves.slice(0, MOVES_SHOWN)], [rest > 0 && `and ${count(rest)} more`, []]]);
+}
+
+function drawOperations({ told }) {
+  const operations = told?.operations ?? [];
+  $("scheduling").hidden = !operations.length;
+  const state = ({ state, "age-ms": age }) => [
+    el(`span.${["blocked", "failed"].includes(state) ? "warn" : ""}`, null, state),
+    age != null && el("small", null, state === "running" ? ` for ${span(age / 1000)}` : ` ${span(age / 1000)} ago`),
+  ];
+  const rest = operations.length - MOVES_SHOWN;
+  drawTable($("operations"), [
+    ["Shard", "", (row) => String(row.shard)],
+    ["Operation", "phrase", (row) => [row.what, row["new-shard"] != null && el("small", null, ` new shard ${row["new-shard"]}`)]],
+    ["Why", "phrase", (row) => (row.obstacle ? `${row.why}, but ${row.obstacle}` : row.why)],
+    ["State", "", state],
+  ], [[null, operations.slice(0, MOVES_SHOWN)], [rest > 0 && `and ${count(rest)} more`, []]]);
 }
 
 function drawMap(cluster) {

@@ -39,7 +39,9 @@ async function askNode() {
 async function askController() {
   try {
     // One after the other: without a majority each would wait, and the node takes only a few at a time.
-    told = { stores: await get("v1/stores"), config: await get("v1/config"), shards: await get("v1/shards"), moves: await get("v1/moves") };
+    const lists = { stores: await get("v1/stores"), config: await get("v1/config"), shards: await get("v1/shards"), moves: await get("v1/moves") };
+    // A cluster that is being upgraded has no such list yet.
+    told = { ...lists, operations: await get("v1/operations").catch(() => []) };
     [registry, controllerError] = [told.stores, null];
   } catch (error) {
     [told, controllerError] = [null, error];
@@ -74,6 +76,7 @@ function draw() {
   drawTotals(cluster);
   drawNodes(cluster);
   drawMoves(cluster);
+  drawOperations(cluster);
   drawMap(cluster);
   drawShards(cluster, shown);
   drawSurveys(surveys);

@@ -90,6 +90,9 @@ mod scenes;
 #[path = "../../../sim/tests/lab/schedulers.rs"]
 #[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
 mod schedulers;
+#[path = "../../../../cluster/controller/tests/usage/mod.rs"]
+#[allow(dead_code, reason = "its tests are not compiled here")]
+mod scheduling;
 #[path = "../../../../frontends/resp/tests/sentinel_election.rs"]
 mod sentinel_election;
 #[path = "../../../../frontends/resp/tests/session_streams.rs"]
@@ -191,6 +194,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
         }),
         "restores" => component(&mut || restores::cuts::run(seed)),
         "sentinel" => component(&mut || sentinel_election::run(seed)),
+        "usage" => component(&mut || scheduling::run(seed)),
         "sessions" => component(&mut || {
             session_streams::run(seed);
             own_answers::run(seed);

@@ -33,6 +33,7 @@ mod queues;
 mod read_jobs;
 mod recovery;
 mod restores;
+mod scheduling;
 mod scripts;
 mod sentinel;
 mod shards;
@@ -68,6 +69,7 @@ mod zones;
 /// - `sessions`: clients' sessions without sockets, `crates/frontends/resp/tests/session_streams.rs`, `cross_shard.rs`, `own_answers.rs` and `unblocking.rs`
 /// - `sizes`: sizes, loads and the pace of snapshots, `crates/testing/sim/tests/sizes.rs`
 /// - `timing`: a node with other timing than the rest, `crates/testing/sim/tests/timing.rs`
+/// - `usage`: loads, sizes and disks on a model of a cluster, `crates/cluster/controller/tests/usage`
 /// - `workers`: a store's workers and their logs, `crates/testing/sim/tests/workers.rs` and `crates/replication/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/testing/sim/tests/lab/zones.rs`
 pub const COMPONENT_SUITES: [&str; 23] = [
@@ -92,6 +94,7 @@ pub const COMPONENT_SUITES: [&str; 23] = [
     "sessions",
     "sizes",
     "timing",
+    "usage",
     "workers",
     "zones",
 ];
@@ -133,6 +136,7 @@ pub fn mutants() -> Vec<Mutant> {
         shards::MUTANTS,
         key_spaces::MUTANTS,
         placement::MUTANTS,
+        scheduling::MUTANTS,
         recovery::MUTANTS,
         types::MUTANTS,
         strings::MUTANTS,

@@ -29,7 +29,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "a move for balance brings two replicas into one zone",
         suite: "zones",
         check: "replicas stay apart",
-        file: "crates/cluster/controller/src/schedule/balance_shards.rs",
+        file: "crates/cluster/controller/src/schedule/movable.rs",
         original: "`view.same_zone(*store, &others) <= view.same_zone(from, &others)`",
         replacement: "true",
     },

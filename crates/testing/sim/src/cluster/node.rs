@@ -454,7 +454,13 @@ impl Node {
                 sim.counts.seen_slow += u64::from(disk.is_slow());
                 sim.counts.seen_hung += u64::from(disk.hung_ms().is_some());
                 sim.counts.filled += u64::from(!is_full && available_bytes < sim.plan.store.low_space_bytes);
-                if available_bytes < u64::MAX || is_full {
+                // The store must also learn that a limit is gone, or the schedulers would go on avoiding its disk.
+                let was_limited = process
+                    .first()
+                    .health()
+                    .available_bytes
+                    .is_some_and(|bytes| bytes < u64::MAX);
+                if available_bytes < u64::MAX || is_full || was_limited {
                     let capacity_bytes = Some(sim.plan.bulk.disk_bytes).filter(|bytes| *bytes > 0);
                     self.input(
                         sim,

@@ -1,10 +1,12 @@
 //! Liveness check: the schedulers reach the configured placement. Every shard has the right number of replicas, all on
 //! stores of its group and spread over zones. Draining and removed stores hold nothing, and removed stores know that
-//! they were removed.
+//! they were removed. Regions that were split automatically and have been emptied are merged again (M5).
+//!
+//! Codes such as M5 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
 
-use quorate_proto::Service;
+use quorate_proto::{Config, Service, ShardHeartbeat};
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::CONTROLLER;
 
@@ -35,7 +37,39 @@ pub(super) fn lacks(cluster: &Cluster, oracles: &Oracles) -> Option<String> {
             return lacks;
         }
     }
-    shard_lacks(cluster, CONTROLLER, CONTROLLER_REPLICAS, |_| true)
+    shard_lacks(cluster, CONTROLLER, CONTROLLER_REPLICAS, |_| true).or_else(|| unmerged(cluster, config))
+}
+
+/// Describes two empty regions that the scheduler should have merged, if there are any.
+fn unmerged(cluster: &Cluster, config: &Config) -> Option<String> {
+    let options = &cluster.sim.plan.store;
+    if options.split_bytes == 0 || options.schedule?.merge_after_us == 0 {
+        return None;
+    }
+    let active = cluster.stores(Service::Active);
+    // A shard that waits for more stores is not moved, not even for a merge.
+    let is_placed = |region: &ShardHeartbeat| {
+        region.members.len() == usize::from(cluster.sim.plan.replicas)
+            && region.members.iter().all(|member| active.contains(&member.store))
+    };
+    let group = |region: &ShardHeartbeat| config.shards.get(&region.shard).map(|place| place.group);
+    let rows = cluster.shard_map(cluster.controller_leader()?)?;
+    rows.windows(2).find_map(|pair| {
+        let (left, right) = (&pair[0].last, &pair[1].last);
+        let is_due = [left, right]
+            .iter()
+            .all(|region| region.bytes == Some(0) && is_placed(region))
+            && left.span.key_space().is_some()
+            && left.span.end() == right.span.start()
+            && right.usage.as_ref()?.is_start_automatic
+            && group(left) == group(right);
+        is_due.then(|| {
+            format!(
+                "the empty regions {} and {} are not merged",
+                left.shard, right.shard
+            )
+        })
+    })
 }
 
 /// Describes how a shard deviates from having `full` replicas on the stores that `belongs_on` accepts, if it does.

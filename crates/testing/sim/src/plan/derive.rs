@@ -365,6 +365,7 @@ fn first_stores(seed: u64, nodes: u64, is_placed: bool) -> u64 {
 /// replaces a store that was only briefly away.
 fn schedule(seed: u64, profile: Profile, is_placed: bool) -> Option<Policy> {
     let mut rng = Rng::new(seed ^ 0x5C4E_D01E);
+    let mut usage_rng = Rng::new(seed ^ 0x05A6_E016);
     let may = matches!(profile, Profile::Everything | Profile::Moves | Profile::Splits);
     let policy = Policy {
         replace_after_us: rng.range_log(1_500_000, 60_000_000),
@@ -374,6 +375,12 @@ fn schedule(seed: u64, profile: Profile, is_placed: bool) -> Option<Policy> {
             incoming: rng.range(1, 3) as usize,
             leaders: rng.range(1, 4) as usize,
         },
+        // Short enough for a run of a few seconds to have splits by load and merges.
+        load_window_us: usage_rng.range_log(300_000, 8_000_000),
+        busy_us: usage_rng.range_log(100, 2_000),
+        split_by_load: !usage_rng.one_in(4),
+        move_databases: usage_rng.one_in(2),
+        merge_after_us: usage_rng.range_log(500_000, 10_000_000),
     };
     (is_placed || may && rng.one_in(2)).then_some(policy)
 }

@@ -162,10 +162,14 @@ impl Benchmark {
     }
 
     /// Starts a cluster with the server's default settings, and waits until it has switched to its version.
+    /// Only the load on databases needs a setting, `move_busy_databases`.
     fn start(&self) -> Result<World, Violation> {
         let mut setup = Setup::new(self.nodes).seed(self.seed).shards(8).replicas(3);
         let plan = &mut setup.plan;
         plan.store = StoreOptions::default();
+        if let Some(policy) = &mut plan.store.schedule {
+            policy.move_databases = self.load == BenchmarkLoad::Databases;
+        }
         plan.workers = vec![self.workers];
         // Simulated disks are in memory, where segments of the usual size would take gigabytes.
         plan.log.segment_bytes = 1 << 20;

@@ -47,5 +47,6 @@ mod sessions;
 mod splits;
 mod stores;
 mod support;
+mod usage;
 mod versions;
 mod zones;

@@ -1,4 +1,4 @@
-//! QUORATE JOIN, STORE, PLACE, PLAN, CONFIG, MOVES and TSO: commands and queries that any node forwards to the
+//! QUORATE JOIN, STORE, PLACE, PLAN, CONFIG, MOVES, MERGE and TSO: commands and queries that any node forwards to the
 //! controller, the placement service that runs in shard 0.
 
 use std::collections::BTreeSet;
@@ -6,12 +6,13 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_api::arguments;
 use quorate_proto::{
-    ControlCommand, ControlQuery, ForwardBody, GroupId, Groups, LABELS_MAX, Labels, Op, PlacementCommand,
-    Query, Service, StoreRecord, TIMESTAMPS_MAX,
+    ControlCommand, ControlQuery, Feature, ForwardBody, GroupId, Groups, LABELS_MAX, Labels, Op,
+    PlacementCommand, Query, Service, StoreRecord, TIMESTAMPS_MAX,
 };
 use quorate_storage::{Incarnation, StoreId};
 
 use super::listings;
+use super::shards::NOT_UPGRADED;
 use crate::connection::reply::Shape;
 use crate::connection::{ClientContext, ClientSession};
 use crate::failure::{Failure, Handled};
@@ -110,13 +111,44 @@ pub(crate) fn config(session: &mut ClientSession, args: &Args, ctx: &mut ClientC
     Ok(())
 }
 
-/// `QUORATE MOVES`: lists the shards that are misplaced or changing their members, with their destinations.
+/// `QUORATE MOVES [RECENT]`: lists the shards that are misplaced or changing their members, with their destinations.
+/// With `RECENT`, lists the scheduling operations that are impossible, running, or have ended lately.
 pub(crate) fn moves(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
-    if args.len() != 2 {
-        return Err(Failure::Arity("quorate|moves"));
-    }
-    listings::query(session, ControlQuery::Moves, ctx);
+    let query = match args.len() {
+        2 => ControlQuery::Moves,
+        3 if args.is(2, "recent") => {
+            require(Feature::UsageReports, ctx)?;
+            ControlQuery::Operations
+        }
+        _ => return Err(Failure::Arity("quorate|moves")),
+    };
+    listings::query(session, query, ctx);
     Ok(())
+}
+
+/// `QUORATE MERGE SLOT slot` and `QUORATE MERGE raw|txn key`: has the controller merge the shard that begins there with
+/// the one before it. Replies with nil until that is done, and then with the id of the shard that has the slot or key.
+pub(crate) fn merge(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
+    if args.len() != 4 {
+        return Err(Failure::Arity("quorate|merge"));
+    }
+    let query = ControlQuery::Merge(arguments::border(args.get(2), args.get(3))?);
+    require(Feature::Merges, ctx)?;
+    listings::send(
+        session,
+        Shape::Plain,
+        ForwardBody::Read(Query::Control(query)),
+        ctx,
+    );
+    Ok(())
+}
+
+fn require(feature: Feature, ctx: &ClientContext<'_>) -> Handled {
+    if ctx.node.knows(feature) {
+        return Ok(());
+    }
+    ctx.node.refuse_if_loading()?;
+    Err(NOT_UPGRADED)
 }
 
 /// `QUORATE TSO [count]`: allocates `count` timestamps, by default one, and replies with the first. No timestamp is

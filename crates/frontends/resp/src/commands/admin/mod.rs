@@ -77,10 +77,17 @@ pub const SUBCOMMANDS: &[(&str, &str)] = &[
         "Say whether every shard keeps a majority if this node stops now.",
     ),
     (
+        "MERGE SLOT|raw|txn slot|key",
+        "Merge the shard that begins there with the one before it.",
+    ),
+    (
         "MODE [proxy|cluster|direct|single]",
         "Show or set how this connection is served.",
     ),
-    ("MOVES", "List the shards that are not where they are to be."),
+    (
+        "MOVES [RECENT]",
+        "List the shards that are not where they are to be, or the scheduler's recent operations.",
+    ),
     (
         "PLACE JOIN|LEAVE|MOVE|GROUP|REBALANCE [arg...]",
         "Change the groups, or which shards they hold.",
@@ -155,6 +162,7 @@ fn quorate(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>
         b"compact"
             | b"finishupgrade"
             | b"join"
+            | b"merge"
             | b"place"
             | b"recover"
             | b"replica"
@@ -197,6 +205,7 @@ fn quorate(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>
         b"join" => controller::join(session, args, ctx),
         b"store" => controller::store(session, args, ctx),
         b"config" => controller::config(session, args, ctx),
+        b"merge" => controller::merge(session, args, ctx),
         b"moves" => controller::moves(session, args, ctx),
         b"place" => controller::place(session, args, ctx),
         b"recover" => recover::recover(session, args, ctx),

@@ -19,7 +19,8 @@ const REPLICA_USAGE: Failure = Failure::Fixed(
      QUORATE REPLICA ABORT <shard>",
 );
 
-const NOT_UPGRADED: Failure = Failure::Fixed("ERR this is not possible until all nodes are upgraded");
+pub(super) const NOT_UPGRADED: Failure =
+    Failure::Fixed("ERR this is not possible until all nodes are upgraded");
 
 /// Parses the number of a database that can have a dedicated shard, by the cluster's database numbers, which may differ
 /// from the clients'.
