@@ -116,7 +116,7 @@ enum Command {
         /// Show only this database
         #[arg(value_parser = clap::value_parser!(u8).range(..16))]
         database: Option<u8>,
-        /// Give it a shard of its own, for good; it must be empty, and MOVE, SWAPDB and COPY to or from it are then refused
+        /// Move it to a shard of its own, for good; MOVE, SWAPDB and COPY to or from it then copy at most 64 MiB
         #[arg(long, requires = "database")]
         own_shard: bool,
     },

@@ -324,10 +324,18 @@ impl<'a> Txn<'a> {
 
     /// The engine keys that were written since the journal began. May contain duplicates, and writes that were rolled
     /// back.
-    pub fn end_journal(&mut self, begun: usize) -> Vec<Bytes> {
-        let replaced = self.journal.take().into_iter().flatten().filter(|at| *at < begun);
+    #[must_use]
+    pub fn journal(&self, begun: usize) -> Vec<Bytes> {
+        let replaced = self.journal.iter().flatten().copied().filter(|at| *at < begun);
         let places = replaced.chain(begun..self.changes.len());
         places.map(|at| self.changes[at].0.clone()).collect()
+    }
+
+    /// Stops recording, and returns the [`Txn::journal`].
+    pub fn end_journal(&mut self, begun: usize) -> Vec<Bytes> {
+        let rows = self.journal(begun);
+        self.journal = None;
+        rows
     }
 
     /// Sets a budget for [`Txn::work`], and resets the count. Writes cannot fail, so exceeding it postpones the next

@@ -103,6 +103,7 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
         Op::Settle { .. } | Op::SettleAt(_) => Ok(Answer::NeverRuns),
         Op::Flush
         | Op::CountKeys
+        | Op::MoveDatabase { .. }
         | Op::Noop
         | Op::ExpireSessions { .. }
         | Op::Control(_)

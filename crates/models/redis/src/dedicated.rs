@@ -2,10 +2,12 @@
 //!
 //! Databases 1 to 15 normally live in the shard that has slot 0. A dedicated shard is split from that shard,
 //! and has the same rows and accepts the same requests. So a request still names slot 0, and its database
-//! number decides which shard gets it.
+//! number decides which shard gets it. [`staging`] copies a database that has keys before that split.
+
+pub mod staging;
 
 use bytes::Bytes;
-use quorate_proto::{Op, Query, RunIn, Unsplittable, UnsplittableSet};
+use quorate_proto::{Op, Query, Run, RunIn, Unsplittable, UnsplittableSet};
 use quorate_storage::engine::{EngineError, View};
 
 use crate::commands;
@@ -15,6 +17,7 @@ use crate::scripts::{ScriptCall, ScriptMode};
 use crate::txn::Txn;
 
 pub use crate::layout::databases::REFUSAL;
+pub use crate::layout::staging::{FIRST_STAGING_SPACE, MoveState, allocated_space, staging_space};
 
 /// The unsharded database that a write must be routed to, if any.
 #[must_use]
@@ -59,6 +62,32 @@ pub fn is_common(command: &[Bytes]) -> bool {
             .is_some_and(|call| matches!(call.mode, ScriptMode::Load | ScriptMode::Keep))
 }
 
+/// The pairs of databases among 1 to 15 that these commands use together, if `selected` is selected.
+pub fn pairs_of(selected: u8, run: &Run) -> impl Iterator<Item = [u8; 2]> {
+    run.commands
+        .iter()
+        .filter_map(move |command| commands::pair_of_databases(selected, command))
+}
+
+/// Whether a write has a MOVE, COPY or SWAPDB for which this shard lacks a database. Nothing of such a write runs here, and
+/// its node sends it to the coordinator (I4).
+///
+/// A shard that has never taken part in a move must go on applying its older entries as it did. It runs the write, and the
+/// command fails with [`REFUSAL`].
+///
+/// # Errors
+///
+/// Fails if the storage engine fails or holds corrupt data.
+pub fn needs_coordinator(txn: &Txn<'_>, space: Space, op: &Op) -> Result<bool, EngineError> {
+    let Op::RunIn(run_in) = op else { return Ok(false) };
+    for pair in pairs_of(run_in.database, &run_in.run) {
+        if !Databases::load(txn, space)?.has_all(pair) {
+            return Ok(MoveState::load(txn, space)? != MoveState::Never);
+        }
+    }
+    Ok(false)
+}
+
 /// Whether a database has no keys in the shard whose session space (the row prefix that a flush keeps) is `space`.
 ///
 /// # Errors
@@ -90,10 +119,13 @@ pub fn row_of_given_away(space: Space) -> Vec<u8> {
 ///
 /// Fails if the storage engine fails or holds corrupt data.
 pub fn give_away(txn: &mut Txn<'_>, space: Space, database: u8) -> Result<(), EngineError> {
+    if MoveState::load(&*txn, space)? == MoveState::Staging(database) {
+        MoveState::Ended.save(txn, space);
+    }
     Databases::load(txn, space)?.give_away(txn, database)
 }
 
-/// Writes the initial state of a database's dedicated shard.
+/// Writes the initial state of the dedicated shard of an empty database.
 pub fn begin(txn: &mut Txn<'_>, space: Space, database: u8) {
-    Databases::dedicate(txn, space, database);
+    Databases::dedicate(txn, space, database, None);
 }

@@ -42,6 +42,7 @@
 //! 'h' space:u32 slot:u16 [0]            ->  the key count of the slot [of the shard that begins there]
 //! 'n' space:u32                         ->  the last generation that was given out
 //! 'n' space:u32 'f'                     ->  how far large keys are converted to the new encodings
+//! 'n' space:u32 'm'                     ->  the database that is moving to a dedicated shard, or 0
 //! 'p' space:u32                         ->  the prepared writes of a cross-shard batch
 //! 's' space:u32                         ->  totals of the session table
 //! 's' space:u32 client:u128             ->  lowest sequence number still needed, the stored answers

@@ -174,6 +174,7 @@ impl Model {
             | Op::Run(_)
             | Op::RunIn(_)
             | Op::CountKeys
+            | Op::MoveDatabase { .. }
             | Op::FlushDatabases
             | Op::Load { .. }
             | Op::ForgetSessions { .. }

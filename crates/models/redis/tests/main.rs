@@ -18,6 +18,7 @@ mod scan;
 mod scripts;
 mod sessions;
 mod sorted_sets;
+mod staging;
 mod stream_backups;
 mod time;
 mod transfer;

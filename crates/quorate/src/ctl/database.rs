@@ -1,7 +1,9 @@
 //! `ctl database`: which shard stores each database, how many keys it has, and under which number clients select it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use quorate_proto::CommandError;
 use quorate_request::Unsplittable;
 use quorate_store::kv::{DATABASES, DATABASES_SLOT};
 use serde_json::{Map, Value, json};
@@ -16,9 +18,21 @@ const COLUMNS: &[&str] = &[
     "database", "kind", "shard", "leader", "keys", "expiring", "select",
 ];
 
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
 /// Gives a database a shard of its own, and prints it.
 pub(super) fn give_own_shard(target: &Target, database: u8, format: Format) -> Result<(), Failure> {
-    request(target, &["SPLIT", "DATABASE", &database.to_string()])?;
+    let is_moving = CommandError::DatabaseIsMoving.to_string();
+    let mut has_told = false;
+    while let Err(failure) = request(target, &["SPLIT", "DATABASE", &database.to_string()]) {
+        if !failure.message.contains(&is_moving) {
+            return Err(failure);
+        }
+        if !std::mem::replace(&mut has_told, true) {
+            eprintln!("quorate: database {database} is being copied; that goes on if you stop waiting");
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
     if super::split::await_shard(target, |map| own_shard(map, database)).is_none() {
         eprintln!("quorate: database {database} has its shard, which is listed once it has reported");
     }

@@ -424,6 +424,9 @@ fn op(of: &Op) -> String {
             ran.publications.len()
         ),
         Op::CountKeys => "(keys are counted)".to_owned(),
+        Op::MoveDatabase { database, .. } => {
+            format!("(database {database} is copied for a shard of its own)")
+        }
         Op::Ordered(write) => format!(
             "(ordered keys: {}, {} keys, {} bytes)",
             write.name(),

@@ -250,9 +250,13 @@ wire! {
         /// A restore has sent malformed records.
         #[error("ERR the records are malformed")]
         BadRecords = 9,
-        /// Only an empty database can get a dedicated shard.
+        /// Before [`Feature::MovableDatabases`](crate::Feature::MovableDatabases), only an empty database can get a dedicated
+        /// shard.
         #[error("ERR the database has keys, and only an empty one can get a shard of its own")]
         DatabaseNotEmpty = 88,
+        /// The move of a large database to a dedicated shard has begun, and goes on without the client.
+        #[error("ERR the database is being copied to a shard of its own; repeat the command to see when it is done")]
+        DatabaseIsMoving = 222,
         /// A read has panicked (O4). Unlike the others, this is never the answer of a log entry.
         #[error("ERR internal error: the request has met a bug in the server, and has changed nothing")]
         Internal = 130,

@@ -211,6 +211,14 @@ wire! {
         /// The leader backfills the key statistics: counts some more of the keys written before the shard kept them.
         /// Answers Ok.
         CountKeys = 104,
+        /// The leader begins or continues to move a database to a dedicated shard: copies some more of its rows for the
+        /// [`Op::Split`] that ends the move. Does nothing while another database is moving. Answers Ok.
+        MoveDatabase {
+            /// One of the databases 1 to 15.
+            database: u8,
+            /// The most rows to copy. Each KiB counts as a further row.
+            rows: u16,
+        } = 222,
         /// Two-phase commit, first phase: stores a cross-shard batch's changes without applying them. Answers Ok, or
         /// Nil if the batch's lock was broken.
         Prepare(Box<Prepare>) = 64,
@@ -392,6 +400,7 @@ impl Op {
     pub fn feature(&self) -> Option<Feature> {
         match self {
             Op::CountKeys => Some(Feature::LargeKeys),
+            Op::MoveDatabase { .. } => Some(Feature::MovableDatabases),
             Op::Ordered(write) => Some(write.feature()),
             Op::Run(_) | Op::SweepElements { .. } => Some(Feature::DataTypes),
             Op::RunIn(_) | Op::FlushDatabases | Op::SweepDatabases { .. } => Some(Feature::Databases),
@@ -441,6 +450,7 @@ impl Op {
             Op::Sweep { due } => (None, &[], due),
             Op::Flush
             | Op::CountKeys
+            | Op::MoveDatabase { .. }
             | Op::Sets { .. }
             | Op::Noop
             | Op::SettleAt(_)

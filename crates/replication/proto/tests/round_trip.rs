@@ -333,6 +333,7 @@ fn conversions_need_version_11() {
             &[100, 2, 1, 1, b'd'][..],
         ),
         (Op::CountKeys, &[104]),
+        (Op::MoveDatabase { database: 3, rows: 9 }, &[222, 3, 9]),
         (Op::Convert { database: 3, key }, &[101, 3, 1, b'k']),
     ] {
         let mut command = Command::new(5, None, op);

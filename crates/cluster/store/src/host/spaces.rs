@@ -13,6 +13,7 @@ use quorate_storage::ShardId;
 use quorate_storage::engine::{Engine, EngineError, WriteBatch};
 
 use crate::model::garbage::Garbage;
+use crate::model::unsplittables::FIRST_STAGING_SPACE;
 use crate::pending::search::{Search, Searcher};
 use crate::shared::Shared;
 
@@ -35,6 +36,10 @@ impl FreshSpaces {
     /// Returns a space that this engine has never used.
     pub(crate) fn take(&self) -> Space {
         let mut next = self.0.lock();
+        assert!(
+            *next < FIRST_STAGING_SPACE.0,
+            "the store has used up its key prefixes"
+        );
         *next += 1;
         Space(*next - 1)
     }

@@ -19,7 +19,7 @@ use super::split::{is_wanted_here, start_new_replica};
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
-use crate::model::garbage::all_of;
+use crate::model::garbage::of_replica;
 use crate::pending::jobs::{JobKind, Wake};
 use crate::pending::search::{Search, Searcher};
 use crate::records::descriptor::formatted_record;
@@ -123,8 +123,10 @@ fn write(host: &mut Host, shards: &mut Shards, parts: &[Part], united: United) -
         registry.written(&descriptor);
         host.engine.write_prepared(rows, WriteBatch { changes })?
     } else {
-        let all = |part: &Part| all_of(part.descriptor.spaces(), &part.descriptor.span);
-        garbage = parts.iter().flat_map(all).collect();
+        garbage = parts
+            .iter()
+            .flat_map(|part| of_replica(&part.descriptor))
+            .collect();
         host.write(changes)?
     };
     host.drop_data(batch, merged, garbage);

@@ -28,7 +28,7 @@ use super::split_checker::drop_split_plan;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
-use crate::model::garbage::{Garbage, all_of};
+use crate::model::garbage::{Garbage, of_replica};
 use crate::records::descriptor::{Applied, Descriptor, removed};
 use crate::records::forced::Forced;
 use crate::records::marks::mark_record;
@@ -220,8 +220,7 @@ pub(crate) fn remove(
     changes.push((key, Some(value)));
     shards.add_tombstone(tombstone);
     let batch = host.write(changes)?;
-    let of = replica.descriptor();
-    let garbage = all_of(of.spaces(), &of.span);
+    let garbage = of_replica(replica.descriptor());
     host.spaces.undeleted.add(&garbage);
     let next = Next::Erase(newest, garbage);
     host.durability.after_batch(batch, shard, next);

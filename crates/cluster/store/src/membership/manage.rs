@@ -25,6 +25,7 @@ use quorate_raft::{ConfChange, ConfChangeKind, ProgressState, ReplicaId, StepErr
 use quorate_request::Address;
 use quorate_storage::StoreId;
 
+use super::database_move;
 use super::leaders::{TRANSFER_LAG, transfer};
 use super::merge::request_merge;
 use super::split_checker::request_split;
@@ -97,7 +98,13 @@ pub(crate) fn manage(
             host.answer(write.waiter, Outcome::Done(Answer::Ok));
             return Ok(());
         }
-        Manage::SplitAt(border) => return request_split(host, shards, times, at, Some(border), None, write),
+        Manage::SplitAt(border) => {
+            let Some(database) = database_move::database_at(host, &shards[at], border) else {
+                return request_split(host, shards, times, at, Some(border), None, write);
+            };
+            database_move::request(host, &mut shards[at], times, database, write);
+            return Ok(());
+        }
         Manage::SplitByLoad => match shards[at].load_border().cloned() {
             Some(border) => return request_split(host, shards, times, at, Some(&border), None, write),
             None => Err(CommandError::NotReady),

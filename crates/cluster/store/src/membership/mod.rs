@@ -9,11 +9,13 @@
 //! | `split` | applies a split |
 //! | `merge` | checks a request to merge two shards, and freezes the left one (rules F) |
 //! | `assembly` | turns the frozen replicas of a decided merge into one of the new shard |
+//! | `database_move` | moves a database to a dedicated shard, which ends in a split |
 //! | `first_region` | creates the first shard of an on-demand key space |
 //!
 //! Codes such as P4 name rules in `docs/internals/rules.md`.
 
 pub(crate) mod assembly;
+pub(crate) mod database_move;
 pub(crate) mod first_region;
 pub(crate) mod leaders;
 pub(crate) mod lifecycle;

@@ -20,7 +20,8 @@
 //!
 //!
 //! A split at the address of an [`Unsplittable`] key space is a special case: it gives that key space a dedicated
-//! shard, provided that it is empty. The parent's span is unchanged, and the child gets a copy of the session table.
+//! shard, provided that it is empty or staged (see `database_move`). The parent's span is unchanged, and the child gets a copy
+//! of the session table.
 //!
 //! Codes such as L3 name rules in `docs/internals/rules.md`.
 
@@ -129,7 +130,8 @@ pub(crate) fn execute(
     let objection = unsplittables::objection(view, &parent, &split.border)?;
     Ok(match checked.and(objection.map_or(Ok(()), Err)) {
         Ok(()) => {
-            let child = child_of(&parent, split, here, table);
+            let staged = unsplittables::staged_space(view, &parent, &split.border)?;
+            let child = child_of(&parent, split, here, staged.unwrap_or(table));
             Ok(halves(view, parent, sessions, child)?)
         }
         Err(error) => Err(error),

@@ -114,6 +114,8 @@ pub(crate) struct Applying<'a> {
     pub(crate) notes: Vec<Note>,
     /// Whether a key was converted. From then on each command needs a journal.
     pub(crate) has_converted: bool,
+    /// Whether a database is moving to a dedicated shard; `None` until a command has needed to know.
+    pub(super) move_state: Option<kv::dedicated::MoveState>,
     /// The controller's state machine. `None` in a background job.
     pub(super) machine: Option<&'a mut dyn StateMachine>,
     pub(super) key_events: KeyEvents,
@@ -132,6 +134,7 @@ impl<'a> Applying<'a> {
             txn: Txn::new(view),
             notes: Vec::new(),
             has_converted: false,
+            move_state: None,
             machine,
             key_events,
             entry: EntryMark::default(),
@@ -217,4 +220,6 @@ pub(crate) struct Tick {
     pub(crate) version: u16,
     /// Whether the shard refuses writes that need space (H1).
     pub(crate) is_out_of_space: bool,
+    /// The most rows that one command may use on the reactor thread.
+    pub(crate) work_rows_max: u64,
 }

@@ -21,6 +21,7 @@ use super::following::reading_as_follower;
 use super::notes::{Lookups, Note};
 use super::reading::{Found, Reading};
 use super::redis::Redis;
+use super::redis::moving::DatabaseMove;
 use super::redis::participant::locks::SlotLocks;
 use super::redis::pubsub::{Outbox, unknown_through};
 use super::redis::sequencer::Sequencer;
@@ -376,6 +377,11 @@ impl Model {
     /// Whether the leader may still find large keys in old encodings.
     pub(crate) fn is_converting(&self) -> bool {
         matches!(self, Self::Redis(keys) if keys.is_converting())
+    }
+
+    /// The move of a database to a dedicated shard that this leader is carrying out.
+    pub(crate) fn database_move(&self) -> Option<DatabaseMove> {
+        self.keys()?.database_move()
     }
 
     /// Reports that the proposed background writes may never be applied.

@@ -1,4 +1,6 @@
 //! Finds the engine ranges to delete after a shard was flushed or removed, for every kind of row that a model writes.
+//!
+//! Codes such as I5 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
 
@@ -6,10 +8,10 @@ use bytes::Bytes;
 use quorate_model_common::layout::range_of;
 use quorate_model_common::{Space, Spaces};
 use quorate_model_redis as kv;
-use quorate_request::{Address, KeySpace, Span};
+use quorate_request::{Address, KeySpace, Span, UnsplittableSet};
 use quorate_storage::engine::{EngineError, View, WriteBatch};
 
-use super::ordered;
+use super::{ordered, unsplittables};
 use crate::records::descriptor::Descriptor;
 
 /// Keys that nothing refers to.
@@ -40,6 +42,14 @@ const SESSIONS: [Range; 11] = [
     kv::generations_range,
     kv::cross_shard::participant::prepared_range,
     kv::database_ranges::table,
+    kv::database_ranges::keys,
+    kv::database_ranges::elements,
+    kv::database_ranges::garbage,
+    kv::database_ranges::counts,
+    kv::database_ranges::expiry,
+];
+
+const STAGED: [Range; 5] = [
     kv::database_ranges::keys,
     kv::database_ranges::elements,
     kv::database_ranges::garbage,
@@ -93,10 +103,33 @@ pub(crate) fn all_of(spaces: Spaces, span: &Span) -> Vec<Garbage> {
     all
 }
 
+/// All keys of a replica that ends.
+pub(crate) fn of_replica(of: &Descriptor) -> Vec<Garbage> {
+    [
+        all_of(of.spaces(), &of.span),
+        staged_by(of.sessions, &of.span, of.given_away),
+    ]
+    .concat()
+}
+
+/// The rows that a shard may have staged for a database's dedicated shard (I5).
+pub(crate) fn staged_by(sessions: Space, span: &Span, given_away: UnsplittableSet) -> Vec<Garbage> {
+    let spaces = unsplittables::staging_spaces(sessions, span, given_away);
+    let neighbors = spaces.chunk_by(|one, next| one.0 + 1 == next.0);
+    let ranges = |spaces: &[Space]| {
+        let (first, last) = (spaces[0], spaces[spaces.len() - 1]);
+        STAGED.map(|range| Garbage::Keys(first, (range(first).0, range(last).1)))
+    };
+    neighbors.flat_map(ranges).collect()
+}
+
 /// Finds keys that belong to no shard, without reading those that do. For spaces that several shards share, it returns
 /// the slots that no shard has, whether or not they hold keys.
 pub(crate) fn unreferenced(view: &dyn View, descriptors: &[Descriptor]) -> Result<Vec<Garbage>, EngineError> {
     let mut found = Vec::new();
+    let staging_spaces =
+        |of: &Descriptor| unsplittables::staging_spaces(of.sessions, &of.span, of.given_away);
+    let staging = Vec::from_iter(descriptors.iter().flat_map(staging_spaces));
     for (at, range) in DATA.into_iter().chain([ORDERED]).chain(SESSIONS).enumerate() {
         let used = |descriptor: &Descriptor| {
             if at <= DATA.len() {
@@ -114,7 +147,7 @@ pub(crate) fn unreferenced(view: &dyn View, descriptors: &[Descriptor]) -> Resul
             };
             let (key, _) = pair?;
             let Some(space) = space_of(&key) else { break };
-            if descriptors.iter().all(|descriptor| used(descriptor) != space) {
+            if descriptors.iter().all(|descriptor| used(descriptor) != space) && !staging.contains(&space) {
                 found.push(Garbage::Keys(space, range(space)));
             }
             if space.0 == u32::MAX {

@@ -15,6 +15,11 @@ pub(crate) enum Note {
     /// Background work of this kind is applied, and the leader may propose more.
     ExpiredSessions,
     Swept(Swept),
+    /// A step of moving a database to a dedicated shard is applied.
+    Staged {
+        database: u8,
+        is_copied: bool,
+    },
     /// The write that this random seed identifies has its answer. Its client may have been blocked.
     Answered(u64),
     /// The command's rows need a newer cluster version than its entry shows.

@@ -263,6 +263,7 @@ pub(crate) fn frees_space(op: &Op) -> bool {
         | Op::CompareAndSet { .. }
         | Op::ConversionProgress { .. }
         | Op::Convert { .. }
+        | Op::MoveDatabase { .. }
         | Op::Ran(_)
         | Op::Load { .. } => false,
     }

@@ -1,10 +1,13 @@
 //! Moves one of the Redis databases from 1 on to a dedicated shard.
 //!
-//! These databases start out in the shard that has slot 0. A split can give one of them a shard of its own, but only as
-//! a whole and while it is empty. The old shard records which databases it has given away.
+//! These databases start out in the shard that has slot 0. A split can give one of them a shard of its own, once its
+//! rows are staged for that shard (see `redis::moving`), or while it is empty. The old shard records which databases it has
+//! given away.
 
 use quorate_model_common::{Space, Txn};
-use quorate_model_redis::{DATABASES_SLOT, dedicated};
+use quorate_model_redis::DATABASES_SLOT;
+use quorate_model_redis::dedicated::{self, MoveState, staging};
+pub(crate) use quorate_model_redis::dedicated::{FIRST_STAGING_SPACE, allocated_space};
 use quorate_proto::{CommandError, ForwardBody, Op, Query, Unsplittable, UnsplittableSet};
 use quorate_request::{Address, Span};
 use quorate_storage::engine::{EngineError, View, WriteBatch};
@@ -53,11 +56,36 @@ pub(crate) fn objection(
     border: &Address,
 ) -> Result<Option<CommandError>, EngineError> {
     Ok(match Unsplittable::database_at(border.slot()) {
+        Some(database) if staged_space(view, shard, border)?.is_some() => {
+            (!staging::can_finish(view, shard.spaces(), database)?).then_some(CommandError::DatabaseIsMoving)
+        }
         Some(database) if !dedicated::is_empty(view, shard.sessions, database)? => {
             Some(CommandError::DatabaseNotEmpty)
         }
         _ => None,
     })
+}
+
+/// The space in which the shard has staged the rows for the new shard of a split at this address, if it has.
+pub(crate) fn staged_space(
+    view: &dyn View,
+    shard: &Descriptor,
+    border: &Address,
+) -> Result<Option<Space>, EngineError> {
+    let Some(database) = Unsplittable::database_at(border.slot()) else {
+        return Ok(None);
+    };
+    let is_staged = MoveState::load(view, shard.sessions)? == MoveState::Staging(database);
+    Ok(is_staged.then(|| dedicated::staging_space(shard.sessions, database)))
+}
+
+/// The spaces in which a shard may be staging a database, in ascending order. Those of the databases that it has given away
+/// are no longer its own.
+pub(super) fn staging_spaces(sessions: Space, span: &Span, given_away: UnsplittableSet) -> Vec<Space> {
+    let databases = taken_from(span, UnsplittableSet(!given_away.0)).databases();
+    databases
+        .map(|database| dedicated::staging_space(sessions, database))
+        .collect()
 }
 
 /// Writes the rows with which a shard without keys begins.
@@ -73,10 +101,14 @@ pub(super) fn split_off(
     parent: &Descriptor,
     child: &Descriptor,
 ) -> Result<(), EngineError> {
-    begin(txn, child);
-    child.span.database().map_or(Ok(()), |database| {
-        dedicated::give_away(txn, parent.sessions, database)
-    })
+    let Some(database) = child.span.database() else {
+        return Ok(());
+    };
+    match staged_space(txn, parent, child.span.start())? {
+        Some(_) => staging::finish(txn, parent.spaces(), database)?,
+        None => begin(txn, child),
+    }
+    dedicated::give_away(txn, parent.sessions, database)
 }
 
 /// The databases among `moved`, which have dedicated shards, if they were split off the shard with this span. Otherwise
@@ -99,7 +131,7 @@ pub(crate) struct GivenUp {
 }
 
 /// Makes up for the splits of databases that a shard has missed. Requests for such a database go to its own shard, so a key
-/// that this shard moved into it could never be read. Keys that it still has here were deleted before the split.
+/// that this shard moved into it could never be read. Keys that it still has here are outdated.
 pub(crate) fn give_up(
     view: &dyn View,
     shard: &Descriptor,

@@ -12,7 +12,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use quorate_model_common::sessions::{self, OpenSession};
+use quorate_model_common::sessions::{self, OpenSession, Standing};
 use quorate_model_common::{Budgeted, Space, Spaces};
 use quorate_proto::{Answer, Command, Commands, Finish, Op, Outcome, SessionTotals};
 use quorate_raft::{Entry, Index, Payload, Term};
@@ -21,7 +21,7 @@ use quorate_storage::engine::{EngineError, WriteBatch};
 
 use crate::error::StoreError;
 use crate::host::spaces::FreshSpaces;
-use crate::model::{self, Applying, Model, Note, prepared};
+use crate::model::{self, Applying, Duty, Model, Note, prepared};
 use crate::records::descriptor::{Applied, Descriptor};
 
 /// This many bytes of an entry count as one row of work. They can hold a dozen arguments, each decoded and perhaps
@@ -245,13 +245,27 @@ impl Run<'_> {
             self.end_unchanged(entry, Outcome::Busy, Some(Box::new((address, command.op))));
             return Ok(());
         }
+        let mirror = match self.state.duty_for(&self.descriptor, &command.op)? {
+            Duty::None => None,
+            Duty::Mirror(mirror) => Some(mirror),
+            Duty::Return => {
+                let outcome = self.recorded_outcome(&command)?;
+                self.end_unchanged(entry, outcome.unwrap_or(Outcome::LeavesSlot), None);
+                return Ok(());
+            }
+        };
         self.state.begin_command(entry, self.applied.stamp_ms, &command);
         let flushes = self.dropped.len();
-        let journal = (self.is_tracked || self.state.has_converted).then(|| self.state.txn.begin_journal());
+        let journal = (self.is_tracked || self.state.has_converted || mirror.is_some())
+            .then(|| self.state.txn.begin_journal());
         let outcome = self.once(&command)?;
+        if let (Some(mirror), Some(begun)) = (mirror, journal) {
+            let written = self.state.txn.journal(begun);
+            mirror.repeat(&mut self.state.txn, written)?;
+        }
         let changed = match journal {
-            Some(begun) if matches!(command.op, Op::Convert { .. }) => {
-                // A conversion changes the key's encoding, not its value.
+            Some(begun) if matches!(command.op, Op::Convert { .. } | Op::MoveDatabase { .. }) => {
+                // These change how keys are stored, not their values.
                 self.state.txn.end_journal(begun);
                 Some(Vec::new())
             }
@@ -317,6 +331,23 @@ impl Run<'_> {
         };
         self.session = Some(session);
         Ok(outcome)
+    }
+
+    /// The outcome of an earlier attempt at a write, which may have run while the shard still had all its databases (S4).
+    #[cold]
+    fn recorded_outcome(&mut self, command: &Command) -> Result<Option<Outcome>, EngineError> {
+        let Some(write) = &command.session else {
+            return Ok(None);
+        };
+        self.close_session();
+        let (space, stamp_ms) = (self.descriptor.sessions, self.applied.stamp_ms);
+        let get = |key: &[u8]| self.state.txn.get(key);
+        Ok(
+            match sessions::standing(get, space, &self.sessions, stamp_ms, write, &command.op)? {
+                Standing::Settled(outcome) => Some(outcome),
+                Standing::New(_) => None,
+            },
+        )
     }
 
     /// Writes the row of the open session, which completes the session table.

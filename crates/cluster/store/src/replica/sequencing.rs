@@ -143,6 +143,7 @@ impl Replica {
             steady_ms,
             version: host.version.in_force(),
             is_out_of_space: self.lacks_space(host),
+            work_rows_max: host.options.work_rows_max,
         };
         let (model, shard) = self.lend();
         for op in model.background_work(host, &shard, tick)? {

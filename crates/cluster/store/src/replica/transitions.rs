@@ -153,5 +153,9 @@ impl Replica {
         narrow(&mut self.descriptor, child);
         self.sessions = kept;
         self.model.forget_cached(&self.descriptor);
+        if child.span.database().is_some() {
+            // The split has ended a move and left garbage, so the leader must look for background work anew.
+            self.model.proposals_failed();
+        }
     }
 }

@@ -45,6 +45,7 @@ impl Requests {
                 let refusal = match refused {
                     Outcome::Superseded => Refusal::Superseded,
                     Outcome::DiskFull => Refusal::DiskFull,
+                    Outcome::LeavesSlot => Refusal::LeavesSlot,
                     Outcome::Session(SessionRefusal::FromFuture) => Refusal::SessionFromFuture,
                     Outcome::Session(SessionRefusal::NeverRuns) => Refusal::NeverRuns,
                     Outcome::Session(_) => Refusal::OtherCommand,

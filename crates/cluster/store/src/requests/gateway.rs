@@ -176,6 +176,7 @@ impl Requests {
             request,
         });
         self.queues.choose_route(host, shards, &mut routed);
+        self.queues.choose_database(shards, &routed);
         let place = shards.place_for(&routed.request);
         let ticket = routed.ticket();
         let to = self.store_to_ask(host, shards, place, &ticket);
@@ -204,6 +205,7 @@ impl Requests {
         host: &Host,
         id: RequestId,
         ordering_queue: OrderingQueueKey,
+        dedicated: Option<u8>,
     ) -> Option<Ticket> {
         let ticket = Ticket {
             id,
@@ -212,7 +214,9 @@ impl Requests {
             write: true,
             settles: false,
         };
-        if self.under_way >= host.options.requests_max || !self.queues.try_write(&ticket, host.id()) {
+        if self.under_way >= host.options.requests_max
+            || !self.queues.try_write(&ticket, host.id(), dedicated)
+        {
             return None;
         }
         self.under_way += 1;
@@ -448,6 +452,7 @@ impl Requests {
                 self.queues.restart_timeouts(ordering_queue, times.mono_us);
                 loop {
                     self.queues.choose_route_of_first(host, shards, ordering_queue);
+                    self.queues.choose_database_of_first(shards, ordering_queue);
                     let Some(first) = self.queues.first(ordering_queue) else {
                         break;
                     };

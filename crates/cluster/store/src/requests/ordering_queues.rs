@@ -29,6 +29,7 @@
 //! Codes such as O1 name rules in `docs/internals/rules.md`.
 
 mod coordinators;
+mod databases;
 mod one_shard;
 
 use std::collections::hash_map::Entry;
@@ -106,12 +107,14 @@ pub(crate) struct OrderingQueue {
     deferred_from: Option<u64>,
     /// The order of the earliest request that has succeeded since [`OrderingQueues::restart_timeouts`].
     succeeded_from: Option<u64>,
-    /// Set while only one request may be in flight; see `one_shard`.
+    /// Set while no further request may join those in flight; see `one_shard` and `databases`.
     is_exclusive: bool,
     /// The number of the coordinator to which the requests in flight were sent; see `coordinators`.
     coordinator: u8,
     /// Whether a coordinator has sent a request back, so that all further ones go to the first.
     has_met_conflict: bool,
+    /// The database whose dedicated shard has the requests in flight, if any.
+    dedicated: Option<u8>,
 }
 
 impl OrderingQueue {
@@ -131,6 +134,7 @@ impl OrderingQueue {
             is_exclusive: false,
             coordinator: 0,
             has_met_conflict: false,
+            dedicated: None,
         }
     }
 
@@ -187,12 +191,17 @@ impl OrderingQueues {
 
     /// If a new write may be sent to `to` now, records it as in flight and returns true.
     #[inline(always)]
-    pub(crate) fn try_write(&mut self, ticket: &Ticket, to: StoreId) -> bool {
+    pub(crate) fn try_write(&mut self, ticket: &Ticket, to: StoreId, dedicated: Option<u8>) -> bool {
         let may_send = |queue: &OrderingQueue| {
-            queue.waiting.is_empty() && matches!(queue.check(ticket, Some(to)), Verdict::Go { .. })
+            queue.waiting.is_empty()
+                && queue.dedicated == dedicated
+                && matches!(queue.check(ticket, Some(to)), Verdict::Go { .. })
         };
         let queue = match self.queues.entry(ticket.ordering_queue) {
-            Entry::Vacant(free) => free.insert(OrderingQueue::new()),
+            Entry::Vacant(free) => free.insert(OrderingQueue {
+                dedicated,
+                ..OrderingQueue::new()
+            }),
             Entry::Occupied(found) if may_send(found.get()) => found.into_mut(),
             Entry::Occupied(_) => return false,
         };

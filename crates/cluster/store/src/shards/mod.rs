@@ -234,6 +234,19 @@ impl Shards {
             .place_at(&model::unsplittables::of_body(body)?.address())
     }
 
+    /// The database of a request, if that has a dedicated shard.
+    pub(crate) fn dedicated_database(&self, body: &ForwardBody) -> Option<u8> {
+        let address = model::unsplittables::of_body(body)?.address();
+        self.router
+            .place_at(&address)
+            .and(Unsplittable::database_at(address.slot()))
+    }
+
+    #[inline]
+    pub(crate) fn has_dedicated_databases(&self) -> bool {
+        self.router.has_dedicated_databases()
+    }
+
     fn place_by_key(&self, request: &ClientRequest) -> Option<Place> {
         self.router.place_at(&model::address_of_body(&request.body)?)
     }

@@ -17,6 +17,7 @@ use quorate_proto::{
 };
 use quorate_raft::{AppendWork, Message, MessageBody, Snapshot};
 use quorate_request::Span;
+use quorate_request::UnsplittableSet;
 use quorate_storage::engine::Pair;
 use quorate_storage::{ShardId, StoreId};
 
@@ -26,6 +27,7 @@ use crate::error::StoreError;
 use crate::host::Host;
 use crate::host::durability::Next;
 use crate::model;
+use crate::model::garbage::staged_by;
 use crate::replica::Replica;
 use crate::shards::Shards;
 use crate::time::Times;
@@ -47,6 +49,11 @@ impl Snapshots {
             host.registry().lock().release(shard);
             let last = host.engine.last_batch();
             host.drop_spaces(last, shard, receiving.space.into(), &receiving.header.span);
+            host.drop_data(
+                last,
+                shard,
+                staged_by(receiving.space, &receiving.header.span, UnsplittableSet::NONE),
+            );
         }
     }
 
@@ -219,6 +226,7 @@ impl Snapshots {
         };
         let replica = &mut shards[at];
         let (old, span) = (replica.descriptor().spaces(), replica.descriptor().span.clone());
+        let old_copy = staged_by(old.sessions, &span, replica.descriptor().given_away);
         let sessions = sessions::totals(&staged.excerpt, staged.space)?;
         let given_away = model::unsplittables::given_away(&staged.excerpt, staged.space)?;
         let skipped = replica.adopt_snapshot(staged.space, staged.header, sessions, given_away);
@@ -230,6 +238,7 @@ impl Snapshots {
         replica.begin_install(work);
         host.durability.after_batch(batch, shard, Next::ResetLog(own));
         host.drop_spaces(batch, shard, old, &span);
+        host.drop_data(batch, shard, old_copy);
         shards.refresh();
         host.routes_changed();
         for waiter in skipped {
@@ -261,7 +270,7 @@ fn acknowledge(host: &mut Host, to: StoreId, chunk: &SnapshotChunk, next: Option
     host.send((to, PeerMessage::SnapshotAck(ack)));
 }
 
-/// The pairs of a chunk, with their keys in `space`; `None` if the chunk is damaged.
+/// The pairs of a chunk, with their keys in `space` and in ascending order; `None` if the chunk is damaged.
 fn pairs_in(space: Space, chunk: &SnapshotChunk) -> Option<Vec<Pair>> {
     if crc32c::crc32c(&chunk.pairs) != chunk.crc {
         return None;
@@ -271,7 +280,10 @@ fn pairs_in(space: Space, chunk: &SnapshotChunk) -> Option<Vec<Pair>> {
         let (key, value) = pair.ok()?;
         Some((model::import_key(space, &key)?.into(), value))
     });
-    staged.collect()
+    let mut pairs: Vec<Pair> = staged.collect::<Option<_>>()?;
+    // The rows of a moving database's copy are sent together, but belong between the others.
+    pairs.sort_by(|one, other| one.0.cmp(&other.0));
+    Some(pairs)
 }
 
 /// Steps the snapshot message, which carries only metadata, into the Raft core.

@@ -79,6 +79,7 @@ impl Store {
         let Some(at) = self.leader_at(dedicated.or_else(|| self.shards.place_of_slot(slot))) else {
             return false;
         };
+        let database = dedicated.and(self.shards[at].descriptor().span.database());
         let is_accepted = model::feature_of(body).is_none_or(|feature| self.host.knows(feature))
             && !model::needs_session(body);
         let target = Target::Slot(slot);
@@ -88,7 +89,7 @@ impl Store {
             && self.is_admitted(times, at, op)
             && let Some(ticket) =
                 self.requests
-                    .write_here(&self.host, id, OrderingQueueKey { stream, target })
+                    .write_here(&self.host, id, OrderingQueueKey { stream, target }, database)
         {
             self.services.complete(op);
             let write = NewWrite {
@@ -175,7 +176,7 @@ impl FastPath for Store {
             && self.may_write(at, op)
             && let Some(ticket) =
                 self.requests
-                    .write_here(&self.host, id, OrderingQueueKey { stream, target })
+                    .write_here(&self.host, id, OrderingQueueKey { stream, target }, None)
         {
             self.shards[at].take_set(&mut self.host, times, (slot, set), ticket, deadline_us);
             return true;

@@ -27,6 +27,7 @@ use crate::membership::lifecycle::UnknownShards;
 use crate::model::Services;
 use crate::model::garbage::{self, Garbage};
 use crate::model::rsm::{CONTROLLER, StateMachine};
+use crate::model::unsplittables::allocated_space;
 use crate::records::descriptor::{self, Applied, Descriptor};
 use crate::records::forced::Forced;
 use crate::records::marks::load_mark;
@@ -109,7 +110,12 @@ impl Store {
         losses::mark_lost_logs(&mut *engines[0], &registry, &descriptors, &logs)?;
         let common = Common {
             registry: Shared::new(registry),
-            next_space: Shared::new(used.chain(left).max().map_or(1, |space| space.0 + 1)),
+            next_space: Shared::new(
+                used.chain(left)
+                    .map(allocated_space)
+                    .max()
+                    .map_or(1, |space| space.0 + 1),
+            ),
             version: Shared::default(),
             undeleted: Shared::default(),
         };

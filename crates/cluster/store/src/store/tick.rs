@@ -9,7 +9,7 @@ use crate::control::heartbeats::leadership;
 use crate::error::StoreError;
 use crate::membership::split::campaign_for_child;
 use crate::membership::split_checker::split_tick;
-use crate::membership::{leaders, manage};
+use crate::membership::{database_move, leaders, manage};
 use crate::model;
 use crate::repair::rebuild;
 use crate::replica::Replica;
@@ -41,6 +41,7 @@ impl Store {
             shards[at].time_out(host, times);
             manage::membership_tick(host, shards, times, at)?;
             split_tick(host, shards, times, at)?;
+            database_move::tick(host, shards, times, at)?;
             shards.map_tick(host, times, at);
             let turn = host.ticks() + at as u64;
             shards[at].work_in_background(host, times, turn, now_ms)?;

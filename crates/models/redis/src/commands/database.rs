@@ -90,11 +90,8 @@ fn check_all_in_view(keys: &Keys<'_, '_>) -> Result<(), Failure> {
 }
 
 fn check_reachable(keys: &Keys<'_, '_>, one: u8, other: u8) -> Done {
-    if one != other && !keys.reaches_dedicated {
-        let databases = keys.databases()?;
-        if !databases.has(one) || !databases.has(other) {
-            return Err(DEDICATED.into());
-        }
+    if one != other && !keys.reaches_dedicated && !keys.databases()?.has_all([one, other]) {
+        return Err(DEDICATED.into());
     }
     Ok(())
 }
@@ -169,7 +166,7 @@ fn swap(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
             return Err(SHARDED.into());
         }
         let (mut databases, selected) = (keys.databases()?, keys.database);
-        if databases.has(one) && databases.has(other) {
+        if databases.has_all([one, other]) {
             databases.swap(keys.txn, one, other);
         } else {
             keys.swap_by_copying([one, other])?;

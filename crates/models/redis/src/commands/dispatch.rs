@@ -13,7 +13,9 @@ use super::spec::Reach;
 use super::{Args, Done, Failure, Stop, find, limits, table, unmark, unmarked};
 use crate::keys::Keys;
 use crate::keys::misses::is_missed_element;
+use crate::layout::DATABASES;
 use crate::meter::Meter;
+use crate::text::integer;
 
 /// Runs commands atomically. A refused command does not stop the others.
 ///
@@ -123,6 +125,18 @@ pub fn databases_of(args: &mut [Bytes]) -> &mut [Bytes] {
     let places = args.first().and_then(|name| find(name)?.databases);
     let places = places.map_or(0..0, |places| places(&Args(args)));
     args.get_mut(places).unwrap_or_default()
+}
+
+/// The two databases of a MOVE, a COPY or a SWAPDB, if they differ and are both among 1 to 15.
+pub(crate) fn pair_of_databases(selected: u8, args: &[Bytes]) -> Option<[u8; 2]> {
+    let spec = find(args.first()?).filter(|spec| spec.writes)?;
+    let number = |word: &Bytes| u8::try_from(integer::parse(word)?).ok();
+    let pair = match args.get(spec.databases?(&Args(args)))? {
+        [to] => [selected, number(to)?],
+        [one, other] => [number(one)?, number(other)?],
+        _ => return None,
+    };
+    (pair[0] != pair[1] && pair.iter().all(|database| (1..DATABASES).contains(database))).then_some(pair)
 }
 
 /// The newest feature that any of these commands needs.

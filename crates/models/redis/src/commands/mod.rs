@@ -50,6 +50,7 @@ pub use connection::NODE_TEXT;
 pub(crate) use corrected::unmark;
 pub use corrected::unmarked;
 pub use database::{FLUSH_THE_REST, STORED_SPREAD};
+pub(crate) use dispatch::pair_of_databases;
 pub(crate) use dispatch::too_new;
 pub use dispatch::{correct, databases_of, feature_of, frees_space, reaches_further, run, run_all};
 pub(crate) use handler::Function;

@@ -12,7 +12,7 @@ use crate::collections::stream::{is_redis_8_payload, is_redis_8_row};
 use crate::layout::value::{BY_WALL_CLOCK, HAS_TYPE, type_and_payload};
 use crate::layout::{
     COLLECTION_BYTES, DATA, ELEMENT, GENERATIONS, HEADER_BYTES, Kind, PREPARED, Stored, WITH_DEADLINES,
-    unsharded,
+    staging, unsharded,
 };
 
 /// The feature that a cluster must have enabled if it holds this row.
@@ -24,6 +24,9 @@ pub fn feature_of_pair(key: &[u8], value: &Bytes) -> Option<Feature> {
     }
     if needs_redis_8(kind, key.get(HEADER_BYTES..).unwrap_or_default(), value) {
         return Some(Feature::Redis8Behavior);
+    }
+    if kind == GENERATIONS && key.get(HEADER_BYTES..) == Some(staging::STATE) {
+        return Some(Feature::MovableDatabases);
     }
     // This is the progress of the conversion. The other row of this kind is a single number.
     if kind == GENERATIONS && value.len() > size_of::<u64>() {

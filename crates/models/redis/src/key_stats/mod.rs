@@ -27,5 +27,6 @@ pub use backfill::{STEP_ROWS, is_complete, step};
 pub(crate) use query::{in_transaction, live, sparse_rows};
 pub(crate) use remote::CountRequest;
 pub use rows::slot_counts_range;
+pub(crate) use update::dedicate;
 pub use update::{merge, settle, split};
 pub(crate) use watermark::Index;

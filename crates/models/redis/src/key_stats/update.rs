@@ -159,6 +159,11 @@ fn plus<Row>(mut count: Count, keys: &[(Row, Count)]) -> Count {
     count
 }
 
+/// Records that the counts of a new dedicated shard are complete. [`settle`] has kept them for its staged keys.
+pub(crate) fn dedicate(txn: &mut Txn<'_>, child: Space, slots: Range<u16>) {
+    Progress::Complete(slots).save(txn, child);
+}
+
 /// Hands the slots from `border` on to a new shard, whose session space (the row prefix that a flush keeps) is `child`.
 /// The per-slot counts stay in place.
 ///

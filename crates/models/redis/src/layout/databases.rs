@@ -27,6 +27,10 @@ const GIVEN_AWAY: u64 = FIRST - 32;
 /// A marker in place of a generation: this shard is dedicated to another database.
 const FOREIGN: u64 = FIRST - 33;
 
+/// In a staging space, the generations under which a move keeps its own rows; see `dedicated::staging`.
+pub(crate) const COVERAGE: u64 = FIRST - 34;
+pub(crate) const UNFINISHED: u64 = FIRST - 35;
+
 /// The error for a command that would use a database on a dedicated shard together with another database, and cannot go
 /// to the coordinator for that.
 pub const REFUSAL: &str = "ERR one of the databases has a shard of its own, so no command or transaction can use it together with another";
@@ -98,8 +102,13 @@ impl Databases {
         Location::Unsharded(self.space, self.tagged_generation(database))
     }
 
+    /// The generation under which the keys of a database are stored.
+    pub(crate) fn generation(&self, database: u8) -> u64 {
+        self.generations[place(database)]
+    }
+
     fn tagged_generation(&self, database: u8) -> u64 {
-        tags::toggle(self.generations[place(database)], self.tag)
+        tags::toggle(self.generation(database), self.tag)
     }
 
     /// The database that has this generation; `None` if it was flushed since.
@@ -120,6 +129,11 @@ impl Databases {
         }
     }
 
+    /// Whether this shard may hold keys of both databases.
+    pub(crate) fn has_all(&self, pair: [u8; 2]) -> bool {
+        pair.into_iter().all(|database| self.has(database))
+    }
+
     /// The databases that have moved from this shard to dedicated shards.
     pub(crate) fn given_away(&self) -> UnsplittableSet {
         let gone = (1..DATABASES).filter(|database| self.generations[place(*database)] == GIVEN_AWAY);
@@ -138,10 +152,10 @@ impl Databases {
         Ok(())
     }
 
-    /// Dedicates an empty shard to a database.
-    pub(crate) fn dedicate(txn: &mut Txn<'_>, space: Space, database: u8) {
+    /// Dedicates a shard to a database, whose keys it has under `generation`. Without that the database is empty.
+    pub(crate) fn dedicate(txn: &mut Txn<'_>, space: Space, database: u8, generation: Option<u64>) {
         let mut generations = [FOREIGN; UNSHARDED_COUNT];
-        generations[place(database)] = FIRST;
+        generations[place(database)] = generation.unwrap_or(FIRST);
         Self {
             space,
             generations,

@@ -8,6 +8,7 @@ pub(crate) mod databases;
 pub(crate) mod field_times;
 pub(crate) mod generations;
 pub(crate) mod location;
+pub(crate) mod staging;
 pub(crate) mod string_head;
 pub(crate) mod tags;
 pub(crate) mod times;

@@ -189,7 +189,18 @@ impl Shard<'_, '_> {
     /// Whether a command needs more than this shard for another reason than the keys that it names.
     #[must_use]
     pub fn is_too_narrow_for(&self, args: &[Bytes]) -> bool {
-        !self.keys.spans_shards && commands::reaches_further(self.keys.database, args)
+        !self.keys.spans_shards
+            && (commands::reaches_further(self.keys.database, args) || self.lacks_database_of(args))
+    }
+
+    /// If the table of databases cannot be read, the command reports that.
+    fn lacks_database_of(&self, args: &[Bytes]) -> bool {
+        let lacks = |pair| {
+            self.keys
+                .databases()
+                .is_ok_and(|databases| !databases.has_all(pair))
+        };
+        self.keys.database > 0 && commands::pair_of_databases(self.keys.database, args).is_some_and(lacks)
     }
 
     /// Hands the whole request over to the cross-shard coordinator. The script must be aborted, and its

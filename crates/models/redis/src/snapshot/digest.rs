@@ -5,6 +5,7 @@ use std::hash::Hasher as _;
 use quorate_storage::engine::{EngineError, View};
 use siphasher::sip::SipHasher13;
 
+use crate::layout::staging::staged_kinds;
 use crate::layout::{
     COUNT, ELEMENT, GARBAGE, GENERATIONS, HEADER_BYTES, PREPARED, Spaces, answer_range, control_range,
     expiry_range, is_own, own_keys, own_range, range_of, session_range, split_expiry_key, unsharded,
@@ -38,7 +39,12 @@ pub fn digest<V: View + ?Sized>(view: &V, spaces: impl Into<Spaces>) -> Result<u
     ]
     .into_iter()
     .chain(unsharded::KINDS.map(|kind| range_of(kind, sessions)))
-    .chain([range_of(PREPARED, sessions), own_range(&spaces, COUNT)]);
+    .chain([range_of(PREPARED, sessions), own_range(&spaces, COUNT)])
+    .chain(
+        staged_kinds(view, sessions)?
+            .into_iter()
+            .map(|(_, kind, space)| range_of(kind, space)),
+    );
     let mut hasher = SipHasher13::new_with_key(b"quorate/digest/1");
     for (kind, (start, end)) in ranges.enumerate() {
         if kind < SILENT_FROM {

@@ -1,18 +1,20 @@
 //! Exports and imports a shard's rows for Raft snapshots.
 //!
 //! Spaces differ between stores, so rows travel under *relative keys*: engine keys without the four bytes of
-//! the space, such as `'d' slot hash key`. Relative keys sort in the same order as engine keys.
+//! the space, such as `'d' slot hash key`. Relative keys sort in the same order as engine keys. The rows of a
+//! database that is being [staged](staging) for a dedicated shard have a further prefix.
 
 use bytes::Bytes;
 use quorate_model_common::Exported;
 use quorate_model_common::layout::is_session_body;
 use quorate_storage::engine::{EngineError, View};
 
+use crate::layout::staging::{self, STAGED};
 use crate::layout::unsharded::{self, HASH_BYTES, NUMBER_BYTES};
 use crate::layout::{
-    ANSWER, COLLECTION_BYTES, CONTROL, COUNT, DATA, DEADLINE_BYTES, ELEMENT, EXPIRY, GARBAGE, GENERATIONS,
-    HEADER_BYTES, PREPARED, SESSION, Space, Spaces, is_own, own_range, prefix_of, range_of, scan_position,
-    split_expiry_key, split_position,
+    ANSWER, COLLECTION_BYTES, CONTROL, COUNT, DATA, DATABASES, DEADLINE_BYTES, ELEMENT, EXPIRY, GARBAGE,
+    GENERATIONS, HEADER_BYTES, PREPARED, SESSION, Space, Spaces, is_own, own_range, prefix_of, range_of,
+    scan_position, split_expiry_key, split_position,
 };
 use crate::txn::Txn;
 
@@ -35,7 +37,7 @@ pub fn export<V: View + ?Sized>(
     let mut pairs = Vec::new();
     let mut bytes = 0usize;
     let databases = unsharded::KINDS.map(|kind| (kind, sessions));
-    for (kind, space) in databases.into_iter().chain([
+    let others = [
         (CONTROL, sessions),
         (DATA, data),
         (ELEMENT, data),
@@ -46,14 +48,19 @@ pub fn export<V: View + ?Sized>(
         (SESSION, sessions),
         (ANSWER, sessions),
         (EXPIRY, data),
-    ]) {
+    ];
+    let named = |(kind, space)| (vec![kind], kind, space);
+    let kinds = (databases.map(named).into_iter())
+        .chain(staging::staged_kinds(view, sessions)?)
+        .chain(others.map(named));
+    for (name, kind, space) in kinds {
         let (mut start, end) = match kind {
             DATA | ELEMENT | GARBAGE | COUNT => own_range(&spaces, kind),
             _ => range_of(kind, space),
         };
-        match after.and_then(<[u8]>::split_first) {
-            Some((done, _)) if *done > kind => continue,
-            Some((done, body)) if *done == kind => {
+        match after.map(|after| (after, after.strip_prefix(&name[..]))) {
+            Some((after, None)) if *after > name[..] => continue,
+            Some((_, Some(body))) => {
                 start = prefix_of(kind, space);
                 start.extend_from_slice(body);
                 // The smallest key after this one.
@@ -64,14 +71,11 @@ pub fn export<V: View + ?Sized>(
         for pair in view.scan(&start, &end) {
             let (key, value) = pair?;
             let body = &key[HEADER_BYTES..];
-            bytes = bytes.saturating_add(1 + body.len() + value.len());
+            bytes = bytes.saturating_add(name.len() + body.len() + value.len());
             if bytes > max_bytes && last.is_some() {
                 return Ok(Exported { pairs, more: last });
             }
-            let mut relative = Vec::with_capacity(1 + body.len());
-            relative.push(kind);
-            relative.extend_from_slice(body);
-            let relative = Bytes::from(relative);
+            let relative = Bytes::from([&name[..], body].concat());
             last = Some(relative.clone());
             if kind != EXPIRY || split_expiry_key(&key).is_some_and(|(_, key)| is_own(&spaces, &key)) {
                 pairs.push((relative, value));
@@ -106,6 +110,12 @@ pub fn copy_slots(txn: &mut Txn<'_>, view: &dyn View, from: Spaces, to: Space) -
 /// because no read would ever find it.
 #[must_use]
 pub fn import_key(space: Space, relative: &[u8]) -> Option<Vec<u8>> {
+    let (space, relative) = match relative {
+        [STAGED, database @ 1..DATABASES, rest @ ..] if staging::KINDS.contains(rest.first()?) => {
+            (staging::staging_space(space, *database), rest)
+        }
+        _ => (space, relative),
+    };
     let (kind, body) = relative.split_first()?;
     if !is_body(*kind, body) {
         return None;
@@ -125,7 +135,7 @@ fn is_body(kind: u8, body: &[u8]) -> bool {
         SESSION | ANSWER => is_session_body(kind, body),
         ELEMENT => body.len() >= COLLECTION_BYTES,
         GARBAGE => body.len() == COLLECTION_BYTES,
-        GENERATIONS => body.is_empty() || body == crate::layout::walk::WALK,
+        GENERATIONS => body.is_empty() || body == crate::layout::walk::WALK || body == staging::STATE,
         PREPARED => matches!(body, [] | [_, _, _, _, _, _, _, _, 1..=u8::MAX]),
         kind => is_unsharded_body(kind, body),
     }

@@ -46,6 +46,7 @@ impl Redis {
                 let slots = descriptor.span.slots();
                 kv::key_stats::step(txn, descriptor.spaces(), slots, kv::key_stats::STEP_ROWS)?;
             }
+            Op::MoveDatabase { database, rows } => batch.move_database(descriptor, *database, *rows)?,
             Op::Ran(ran) => return self.apply_effects(batch, descriptor, ran),
             _ => {}
         }
@@ -127,6 +128,7 @@ impl Redis {
         let leads = shard.raft.role() == Role::Leader;
         match note {
             Note::Swept(swept) => self.expiry.pace.applied(&swept),
+            Note::Staged { database, is_copied } if leads => self.moving.stepped(database, is_copied),
             Note::Answered(seed) => self.sequencer.waits.applied(seed),
             Note::Hidden(hidden) if !self.sequencer.watches.is_empty() => {
                 self.sequencer.watches.note_hidden(hidden)
@@ -148,6 +150,7 @@ impl Redis {
             | Note::Merge(_)
             | Note::Counted(..)
             | Note::ExpiredSessions
+            | Note::Staged { .. }
             | Note::Needs(_) => {}
         }
     }

@@ -13,6 +13,9 @@ impl Redis {
         if !self.counting.is_complete {
             return None;
         }
+        if !self.moving.is_idle(shard) {
+            return None;
+        }
         let frontiers = &self.expiry.frontiers;
         if self.is_converting()
             || self.expiry.is_in_cycle()

@@ -22,6 +22,7 @@
 //! | `participant` | slot locks and two-phase commit for cross-shard transactions (rules C) |
 //! | `idle` | how long the shard may hibernate (rules Z) |
 //! | `counting` | building the key statistics |
+//! | `moving` | copying a database for a dedicated shard (rules I) |
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 
@@ -38,6 +39,7 @@ mod idle;
 mod key_reads;
 pub(super) mod listings;
 pub(super) mod long_replies;
+pub(super) mod moving;
 pub(super) mod overlay;
 pub(super) mod pace;
 pub(super) mod participant;
@@ -68,6 +70,7 @@ use quorate_storage::engine::EngineError;
 use self::conversion::Conversion;
 use self::counting::Counting;
 use self::expiry::Expiry;
+use self::moving::{DatabaseMove, Moving};
 use self::pubsub::unknown_through;
 use self::sequencer::Sequencer;
 use crate::records::descriptor::{Applied, Descriptor};
@@ -78,6 +81,7 @@ pub(crate) struct Redis {
     conversion: Conversion,
     removals: Removals,
     counting: Counting,
+    moving: Moving,
     pub(super) sequencer: Sequencer,
     /// No applied entry after this one has published anything.
     last_published: EntryMark,
@@ -98,6 +102,7 @@ impl Redis {
             conversion: Conversion::default(),
             removals: Removals::default(),
             counting: Counting::default(),
+            moving: Moving::default(),
             sequencer: Sequencer::default(),
             last_published: unknown_through(descriptor, applied),
             expiry: Expiry::default(),
@@ -118,6 +123,10 @@ impl Redis {
         !self.conversion.has_ended
     }
 
+    pub(super) fn database_move(&self) -> Option<DatabaseMove> {
+        self.moving.current
+    }
+
     pub(super) fn last_published(&self) -> EntryMark {
         self.last_published
     }
@@ -125,6 +134,7 @@ impl Redis {
     pub(super) fn proposals_failed(&mut self) {
         self.expiry.proposals_failed();
         self.counting = Counting::default();
+        self.moving = Moving::default();
         self.removals.keys.clear();
         self.conversion = Conversion::default();
     }

@@ -237,6 +237,9 @@ impl Round {
         (op, slot): (&Op, u16),
         runner: &mut dyn Runner,
     ) -> Result<Option<(Option<Ran>, Answer)>, EngineError> {
+        if kv::dedicated::needs_coordinator(txn, self.spaces.sessions, op)? {
+            return Ok(None);
+        }
         let Some((database, run)) = scripts::scripted(op) else {
             let mut generations = Generations::new(self.spaces.sessions);
             let answer = kv::apply(txn, self.spaces.data, self.time, &mut generations, op)?;

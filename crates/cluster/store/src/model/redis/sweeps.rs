@@ -47,6 +47,7 @@ impl Redis {
         }
         sweeps.extend(self.next_slice());
         sweeps.extend(self.counting.next_step(searcher, shard, tick)?);
+        sweeps.extend(self.moving.next_step(searcher, shard, tick)?);
         Ok(sweeps)
     }
 

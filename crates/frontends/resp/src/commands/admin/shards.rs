@@ -70,7 +70,7 @@ pub(crate) fn transfer(session: &mut ClientSession, args: &Args, ctx: &mut Clien
 
 /// `QUORATE SPLIT shard [slot]`: replies OK once the slots from `slot` on are a shard of their own. Without a slot, the
 /// new shard gets about half of the data. `QUORATE SPLIT raw|txn key` splits the shard that has the key, and `QUORATE
-/// SPLIT DATABASE n` gives an empty database a dedicated shard.
+/// SPLIT DATABASE n` moves a database to a dedicated shard.
 pub(crate) fn split(session: &mut ClientSession, args: &Args, ctx: &mut ClientContext<'_>) -> Handled {
     if args.len() == 4
         && let Some(space) = arguments::key_space(args.get(2))

@@ -125,7 +125,10 @@ pub(crate) fn flush(session: &mut ClientSession, args: &Args, ctx: &mut ClientCo
     }
     let is_all = args.is(0, "flushall");
     if ctx.node.is_atomic && session.routing.mode == RouteMode::Proxy {
-        if is_all && let Some(parts) = session.flushes_with_dedicated_shards(ctx.node, true) {
+        if is_all
+            && !session.reaches_dedicated_shards(ctx)
+            && let Some(parts) = session.flushes_with_dedicated_shards(ctx.node, true)
+        {
             session.send_parts(ctx, (DATABASES_SLOT, true, Gather::AllOk), parts);
             return Ok(());
         }

@@ -1,19 +1,20 @@
 //! Special cases for databases that have a dedicated shard.
 //!
-//! Databases 1 to 15 share the shard of slot 0 unless an operator gives one its own. The store routes every request
+//! Databases 1 to 15 share the shard of slot 0 unless one is moved to its own. The store routes every request
 //! that names its database. This module handles the rest: requests that name none, commands on two databases, and
 //! FLUSHALL.
 
 use bytes::Bytes;
 use quorate_model_redis::commands::{FLUSH_THE_REST, databases_of};
+use quorate_model_redis::scripts::ScriptCall;
 use quorate_model_redis::{DATABASES, DATABASES_SLOT, dedicated};
 use quorate_proto::{
-    COORDINATOR_SLOT, CrossShard, Feature, ForwardBody, Op, Query, Unsplittable, UnsplittableSet,
+    COORDINATOR_SLOT, CrossShard, Feature, ForwardBody, Op, Query, Run, Unsplittable, UnsplittableSet,
 };
 use quorate_store::ShardRoute;
 
 use super::Prepared;
-use crate::connection::{ClientSession, NodeView, Part};
+use crate::connection::{ClientContext, ClientSession, NodeView, Part};
 use crate::wire::parse_i64;
 
 /// The reply to a SWAPDB with database 0, which the node can give without asking a shard.
@@ -42,10 +43,38 @@ impl ClientSession {
         self.routing.database > 0 && self.dedicated_shard(node).is_none()
     }
 
+    /// Whether some database has a dedicated shard, and the coordinator can use it together with others.
+    pub(crate) fn reaches_dedicated_shards(&self, ctx: &ClientContext<'_>) -> bool {
+        ctx.node.dedicated_databases().next().is_some()
+            && ctx.node.knows(Feature::MovableDatabases)
+            && self.allows_cross_shard(ctx)
+    }
+
+    /// Whether commands have a MOVE, COPY or SWAPDB that is known to need two shards. If this node does not know that yet,
+    /// the shard returns them. So it does if they call a script, whose text only the shard may have.
+    pub(crate) fn crosses_dedicated_shards(&self, run: &Run, ctx: &ClientContext<'_>) -> bool {
+        let is_dedicated = |pair: [u8; 2]| {
+            ctx.node
+                .dedicated_databases()
+                .any(|(database, _)| pair.contains(&database))
+        };
+        self.routing.database > 0
+            && self.reaches_dedicated_shards(ctx)
+            && dedicated::pairs_of(self.routing.database, run).any(is_dedicated)
+            && run
+                .commands
+                .iter()
+                .all(|command| ScriptCall::of(command).is_none())
+    }
+
     /// Why a MOVE, COPY or SWAPDB cannot work, as far as this node knows. The shard of slot 0 checks this too, unless
     /// an older release has recovered that shard to a state from before the database got its own.
     #[cold]
-    pub(crate) fn refusal_between_databases(&self, words: &[Bytes], node: &NodeView) -> Option<&'static str> {
+    pub(crate) fn refusal_between_databases(
+        &self,
+        words: &[Bytes],
+        ctx: &ClientContext<'_>,
+    ) -> Option<&'static str> {
         // A retry under ONCE (the exactly-once wrapper) must get the first answer, which only the shard has.
         if self.executing.once.is_some() {
             return None;
@@ -61,9 +90,11 @@ impl ClientSession {
         };
         if pair[0] == pair[1] {
             None
-        } else if node
-            .dedicated_databases()
-            .any(|(database, _)| pair.contains(&database))
+        } else if !self.reaches_dedicated_shards(ctx)
+            && ctx
+                .node
+                .dedicated_databases()
+                .any(|(database, _)| pair.contains(&database))
         {
             Some(dedicated::REFUSAL)
         } else {

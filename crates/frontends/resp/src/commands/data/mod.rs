@@ -207,7 +207,7 @@ pub(crate) fn send_whole(
     }
     let command = Prepared::new(spec, args);
     if spec.databases.is_some()
-        && let Some(text) = session.refusal_between_databases(command.words(), ctx.node)
+        && let Some(text) = session.refusal_between_databases(command.words(), ctx)
     {
         return session.reply_error(text.as_bytes());
     }
@@ -296,7 +296,11 @@ impl ClientSession {
             || all.iter().any(|command| command.writes);
         let mut run = self.run_of(ctx, all, watched);
         let (database, watched_in) = (self.routing.database, self.executing.watched_in);
-        if self.allows_cross_shard(ctx) && (watched_in.is_some() || cross_shard::is_needed(database, &run)) {
+        if self.allows_cross_shard(ctx)
+            && (watched_in.is_some()
+                || cross_shard::is_needed(database, &run)
+                || self.crosses_dedicated_shards(&run, ctx))
+        {
             let lacks_text =
                 |command: &Vec<Bytes>| ScriptCall::of(command).is_some_and(|call| call.source.is_none());
             if database > 0 && run.commands.iter().any(lacks_text) {

@@ -60,6 +60,11 @@ impl Caller {
         call.caller.first().is_some_and(|flags| flags & TRACKS != 0)
     }
 
+    /// Whether a call may be handed to the coordinator.
+    pub(crate) fn may_cross(call: &ScriptCall<'_>) -> bool {
+        call.caller.first().is_some_and(|flags| flags & MAY_CROSS != 0)
+    }
+
     /// Decodes the caller of a script, and looks its user up.
     pub fn decode(call: &ScriptCall<'_>, users: &Table, is_read_only: bool) -> Self {
         let (flags, rest) = call.caller.split_first().unwrap_or((&0, &[]));

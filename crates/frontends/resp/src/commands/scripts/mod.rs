@@ -210,9 +210,12 @@ impl ClientSession {
         let keys = keys.map_err(|_| Failure::Fixed("ERR Number of keys can't be negative"))?;
         let too_many = Failure::Fixed("ERR Number of keys can't be greater than number of args");
         let (keys, args) = words.split_at_checked(keys).ok_or(too_many)?;
-        // Only scripts of database 0 may run cross-shard. In the others that would make every command wait for the
-        // scripts before it.
-        let may_cross = self.routing.database == 0 && self.allows_cross_shard(ctx);
+        // Every command waits for an earlier script that may run cross-shard. So outside database 0, a script may do that only
+        // if its MOVE, COPY or SWAPDB could need a second shard.
+        let may_cross = match self.routing.database {
+            0 => self.allows_cross_shard(ctx),
+            _ => self.reaches_dedicated_shards(ctx) && !spec.name.ends_with("_ro"),
+        };
         let call = ScriptCall {
             caller: &Caller::encode(self.routing.numbering, may_cross, tracker, self.user_name()),
             source: source.as_ref(),

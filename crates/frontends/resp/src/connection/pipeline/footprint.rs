@@ -5,9 +5,11 @@
 use quorate_model_redis::commands::announcer_number;
 use quorate_model_redis::cross_shard::answer_slot;
 use quorate_model_redis::scripts::ScriptCall;
-use quorate_model_redis::{DATABASES_SLOT, commands};
-use quorate_proto::{COORDINATOR_SLOT, ForwardBody, Op, Query, Run, Work};
+use quorate_model_redis::{DATABASES_SLOT, commands, dedicated};
+use quorate_proto::{COORDINATOR_SLOT, ForwardBody, Op, Query, Run, RunIn, Work};
 use quorate_store::{ClientRequest, Target};
+
+use crate::commands::scripts::caller::Caller;
 
 /// How strictly the commands of a pipeline keep their order across slots. A command that goes through the coordinator
 /// always keeps it, and so does a script that may use undeclared keys.
@@ -33,7 +35,7 @@ pub(crate) struct Footprint {
     /// For a script or a transaction at the coordinator, the slot of its first key.
     home: u16,
     pub(super) writes: bool,
-    /// The request has a script that may turn out to need other slots.
+    /// The request has a script that may turn out to need other slots, or commands that may need a second database's shard.
     pub(super) may_leave_slot: bool,
     role: Role,
 }
@@ -81,7 +83,16 @@ impl Footprint {
             ForwardBody::Read(Query::Wait(wait)) => (role_of_wait(&wait.run), false),
             ForwardBody::Read(Query::Run(run)) if has_script(run) => (Role::Program, allows_cross_shard),
             ForwardBody::Write(Op::Run(run)) => (role_of(run), allows_cross_shard && has_script(run)),
-            ForwardBody::Write(Op::RunIn(run_in)) => (role_of(&run_in.run), false),
+            ForwardBody::Read(Query::RunIn(run_in)) if has_crossing_script(&run_in.run) => {
+                (Role::Program, allows_cross_shard)
+            }
+            ForwardBody::Write(Op::RunIn(run_in)) => {
+                let role = role_of(&run_in.run);
+                (
+                    role,
+                    allows_cross_shard && role != Role::Plain && may_need_two_shards(run_in),
+                )
+            }
             ForwardBody::Write(Op::CrossShard(cross_shard)) => match &cross_shard.work {
                 Work::Run { run, .. } => {
                     let role = role_of(run);
@@ -201,6 +212,16 @@ fn has_script(run: &Run) -> bool {
     run.commands
         .iter()
         .any(|command| ScriptCall::of(command).is_some())
+}
+
+fn has_crossing_script(run: &Run) -> bool {
+    let mut calls = run.commands.iter().filter_map(|command| ScriptCall::of(command));
+    calls.any(|call| Caller::may_cross(&call))
+}
+
+/// Whether commands use two databases, or may. One of these may have left the shard when they get there (I4).
+fn may_need_two_shards(RunIn { database, run }: &RunIn) -> bool {
+    dedicated::pairs_of(*database, run).next().is_some() || has_crossing_script(run)
 }
 
 fn role_of_wait(run: &Run) -> Role {

@@ -44,7 +44,9 @@ impl KnownScripts {
 
     /// Whether the texts of this request's scripts prove that they stay in its slot.
     pub(super) fn stays(&mut self, request: &ClientRequest) -> bool {
-        calls_of(request).all(|call| self.uses_declared_keys(&call))
+        // Outside database 0 it is not keys that make a request leave, but databases.
+        run_of(&request.body).is_some_and(|(database, _)| database == 0)
+            && calls_of(request).all(|call| self.uses_declared_keys(&call))
     }
 
     fn uses_declared_keys(&mut self, call: &ScriptCall<'_>) -> bool {

@@ -27,7 +27,7 @@ mod known_scripts;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use quorate_proto::{COORDINATOR_SLOT, CrossShard, ForwardBody, Op, Query, Run};
+use quorate_proto::{COORDINATOR_SLOT, CrossShard, ForwardBody, Run};
 use quorate_store::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode, Target};
 
 use super::reply_queue::ReplyQueue;
@@ -426,13 +426,12 @@ impl Pipeline {
     }
 }
 
-/// Readdresses a script request.
+/// Readdresses a request that needs more than its shard.
 fn send_to_coordinator(request: &mut ClientRequest) {
-    let (run, writes) = match &request.body {
-        ForwardBody::Write(Op::Run(run)) => (Run::clone(run), true),
-        ForwardBody::Read(Query::Run(run)) => (run.clone(), false),
-        body => unreachable!("{body:?} is no script of database 0, and cannot leave its slot"),
+    let Some((database, run)) = footprint::run_of(&request.body) else {
+        unreachable!("{:?} has no commands, and cannot leave its slot", request.body)
     };
-    request.body = CrossShard::of(request.stream, 0, run).into_body(writes);
+    let writes = matches!(request.body, ForwardBody::Write(_));
+    request.body = CrossShard::of(request.stream, database, run.clone()).into_body(writes);
     (request.target, request.mode) = (Target::Slot(COORDINATOR_SLOT), RouteMode::Proxy);
 }

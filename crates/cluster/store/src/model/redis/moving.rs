@@ -1,0 +1,173 @@
+//! A replica's part in moving a database to a dedicated shard (rules I). Every replica of the shard of slot 0 applies the
+//! steps that copy the database, and mirrors the writes in between. The leader proposes one step at each tick.
+//!
+//! The rules are listed in `docs/internals/rules.md`.
+
+use quorate_model_redis::DATABASES_SLOT;
+use quorate_model_redis::dedicated::staging::{self, Mirror};
+use quorate_model_redis::dedicated::{self, MoveState};
+use quorate_proto::Op;
+use quorate_raft::{Index, Term};
+use quorate_storage::engine::EngineError;
+
+use crate::model::context::{Applying, ShardState, Tick};
+use crate::model::notes::Note;
+use crate::pending::search::{Search, Searcher};
+use crate::records::descriptor::Descriptor;
+
+const STEP_FACTOR: u64 = 5;
+
+/// What a leader knows of a move that is under way.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DatabaseMove {
+    pub(crate) database: u8,
+    /// Whether the last step has left nothing to copy, so that the shard can be split.
+    pub(crate) is_copied: bool,
+    /// How many steps this leader has seen that were not the last.
+    pub(crate) steps: u64,
+}
+
+/// The leader's state. The move itself is replicated, so a new leader continues it.
+#[derive(Debug, Default)]
+pub(super) struct Moving {
+    pub(super) current: Option<DatabaseMove>,
+    /// The term in which this leader has read whether an earlier one has begun a move.
+    known_in: Term,
+    search: Search<MoveState>,
+    /// The approximate log position of the last step. An extra step does no harm.
+    proposed: (Term, Index),
+}
+
+impl Moving {
+    /// Whether the shard may hibernate.
+    pub(super) fn is_idle(&self, shard: &ShardState<'_>) -> bool {
+        !has_databases(shard.descriptor) || self.known_in == shard.raft.term() && self.current.is_none()
+    }
+
+    pub(super) fn next_step(
+        &mut self,
+        searcher: &mut impl Searcher,
+        shard: &ShardState<'_>,
+        tick: Tick,
+    ) -> Result<Option<Op>, EngineError> {
+        let (term, space) = (shard.raft.term(), shard.descriptor.sessions);
+        if self.is_idle(shard) || shard.applied.term < term || (term, shard.applied.index) < self.proposed {
+            return Ok(None);
+        }
+        if self.known_in != term {
+            let Some(state) = self
+                .search
+                .run(searcher, move |rows| MoveState::load(rows, space))?
+            else {
+                return Ok(None);
+            };
+            (self.known_in, self.current) = (
+                term,
+                state.database().map(|database| DatabaseMove {
+                    database,
+                    is_copied: false,
+                    steps: 0,
+                }),
+            );
+        }
+        let Some(DatabaseMove { database, .. }) = self.current.filter(|_| !tick.is_out_of_space) else {
+            return Ok(None);
+        };
+        self.proposed = (term, shard.last_taken().next());
+        Ok(Some(next_step(database, tick.work_rows_max)))
+    }
+
+    /// Takes the result of a step that was applied.
+    pub(super) fn stepped(&mut self, database: u8, is_copied: bool) {
+        let steps = self.current.map_or(0, |current| current.steps) + u64::from(!is_copied);
+        self.current = Some(DatabaseMove {
+            database,
+            is_copied,
+            steps,
+        });
+        // A search that is under way may not have seen the step.
+        self.search = Search::default();
+    }
+}
+
+/// The entry that begins or continues a move. The shard's later entries wait for it, so it copies only a few times as many
+/// rows as one command may use on the reactor thread.
+pub(crate) fn next_step(database: u8, work_rows_max: u64) -> Op {
+    let rows = work_rows_max
+        .saturating_mul(STEP_FACTOR)
+        .clamp(STEP_FACTOR, u16::MAX.into()) as u16;
+    Op::MoveDatabase { database, rows }
+}
+
+/// Whether the shard holds the databases that have no dedicated shard.
+fn has_databases(shard: &Descriptor) -> bool {
+    shard.span.key_space().is_none() && shard.span.slots().contains(&DATABASES_SLOT)
+}
+
+/// Whether an operation can write rows of the databases 1 to 15.
+#[inline]
+fn may_write_databases(op: &Op) -> bool {
+    matches!(
+        op,
+        Op::RunIn(_)
+            | Op::Ran(_)
+            | Op::Finish(_)
+            | Op::Load { .. }
+            | Op::Convert { .. }
+            | Op::FlushDatabases
+            | Op::SweepDatabases { .. }
+    )
+}
+
+/// What applying a command has to do because of dedicated shards.
+pub(crate) enum Duty {
+    None,
+    /// Repeat its writes in the copy of a moving database (I2).
+    Mirror(Mirror),
+    /// Do not run it, because it needs databases of two shards (I4).
+    Return,
+}
+
+impl Applying<'_> {
+    #[inline]
+    pub(crate) fn duty_for(&mut self, shard: &Descriptor, op: &Op) -> Result<Duty, EngineError> {
+        if may_write_databases(op) && shard.has_slot(DATABASES_SLOT) {
+            return self.duty_in_databases(shard, op);
+        }
+        Ok(Duty::None)
+    }
+
+    fn duty_in_databases(&mut self, shard: &Descriptor, op: &Op) -> Result<Duty, EngineError> {
+        let state = match self.move_state {
+            Some(state) => state,
+            None => *self
+                .move_state
+                .insert(MoveState::load(&self.txn, shard.sessions)?),
+        };
+        Ok(match state {
+            MoveState::Never => Duty::None,
+            _ if dedicated::needs_coordinator(&self.txn, shard.sessions, op)? => Duty::Return,
+            MoveState::Staging(database) => {
+                Duty::Mirror(Mirror::before_command(&self.txn, shard.sessions, database)?)
+            }
+            MoveState::Ended => Duty::None,
+        })
+    }
+
+    /// Applies [`Op::MoveDatabase`].
+    #[cold]
+    pub(super) fn move_database(
+        &mut self,
+        shard: &Descriptor,
+        database: u8,
+        rows: u16,
+    ) -> Result<(), EngineError> {
+        if has_databases(shard)
+            && let Some(is_copied) = staging::step(&mut self.txn, shard.spaces(), database, rows)?
+        {
+            self.move_state = Some(MoveState::Staging(database));
+            self.notes.push(Note::Staged { database, is_copied });
+        }
+        Ok(())
+    }
+}

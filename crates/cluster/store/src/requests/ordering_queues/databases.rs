@@ -1,0 +1,55 @@
+//! Keeps a connection's order across databases that are in different shards (I6).
+//!
+//! All requests for the databases 1 to 15 name slot 0, so they share an ordering queue. A shard keeps the order of those
+//! that it gets, but two shards know nothing of each other, even if one store leads both. So a request for another shard
+//! waits until those in flight have ended.
+//!
+//! Codes such as I6 name rules in `docs/internals/rules.md`.
+
+use quorate_request::DATABASES_SLOT;
+
+use super::{OrderingQueue, OrderingQueues};
+use crate::api::Target;
+use crate::pending::routed::{OrderingQueueKey, Routed};
+use crate::shards::Shards;
+
+#[inline]
+fn has_several_shards(shards: &Shards, target: Target) -> bool {
+    target == Target::Slot(DATABASES_SLOT) && shards.has_dedicated_databases()
+}
+
+impl OrderingQueues {
+    /// Notes the shard of a new request, unless it has to wait for others.
+    #[inline]
+    pub(crate) fn choose_database(&mut self, shards: &Shards, routed: &Routed) {
+        if has_several_shards(shards, routed.request.target) {
+            let queue = self.get_or_create(routed.ticket().ordering_queue);
+            if queue.waiting.is_empty() {
+                queue.choose_database(shards.dedicated_database(&routed.request.body));
+            }
+        }
+    }
+
+    /// Like [`Self::choose_database`], for the first request that waits in a queue.
+    #[inline]
+    pub(crate) fn choose_database_of_first(&mut self, shards: &Shards, key: OrderingQueueKey) {
+        if has_several_shards(shards, key.target)
+            && let Some(queue) = self.queues.get_mut(&key)
+            && let Some(first) = queue.waiting.front()
+        {
+            queue.choose_database(shards.dedicated_database(&first.request.body));
+        }
+    }
+}
+
+impl OrderingQueue {
+    /// Prepares for a request to the dedicated shard of this database, or with `None` to the shard of slot 0.
+    fn choose_database(&mut self, dedicated: Option<u8>) {
+        let differs = self.dedicated != dedicated;
+        self.is_exclusive = differs && self.is_busy();
+        if differs && !self.is_busy() {
+            // The hint names the leader of the other shard.
+            (self.dedicated, self.hint) = (dedicated, None);
+        }
+    }
+}
