@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "in tests an unwrap is an assertion")]
 
 mod cuts;
+mod databases;
 mod holes;
 mod workload;
 mod world;

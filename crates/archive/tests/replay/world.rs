@@ -177,7 +177,11 @@ impl World {
 
     /// Proposes a split, and returns the child unless it is refused.
     pub(crate) fn split(&mut self, border: Address) -> Option<ShardId> {
-        let (parent, child) = (self.holder(&border), self.new_id());
+        let parent = match Unsplittable::database_at(border.slot()) {
+            Some(_) => self.holder(Span::ALL_SLOTS.start()),
+            None => self.holder(&border),
+        };
+        let child = self.new_id();
         let split = Split {
             is_automatic: false,
             border,

@@ -1,5 +1,7 @@
 //! A database with a dedicated shard: clients, backups and exports work as with any other.
 
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
 use quorate::client::Reply;
 use serde_json::{Value, json};
 
@@ -24,13 +26,8 @@ fn clients_go_on_in_a_database_that_has_left_for_another_node() {
     for line in ["SELECT 2", "SET other 1", "SELECT 1"] {
         say(&mut client, line);
     }
-    for (database, why) in [(0, "only the databases 1 to 15"), (2, "has keys")] {
-        until(why, || {
-            ctl(&cluster, 0, &format!("database {database} --own-shard"))
-                .2
-                .contains(why)
-        });
-    }
+    let why = "only the databases 1 to 15";
+    until(why, || ctl(&cluster, 0, "database 0 --own-shard").2.contains(why));
     let Reply::Bulk(digest) = say(&mut client, "SCRIPT LOAD return(redis.call('incr','n'))") else {
         panic!("no digest")
     };
@@ -76,30 +73,26 @@ fn clients_go_on_in_a_database_that_has_left_for_another_node() {
     );
 
     say(&mut client, "SCRIPT FLUSH");
-    for (database, line, why) in [
-        (1, &script[..], "NOSCRIPT"),
-        (1, "MOVE n 2", "of its own"),
-        (1, "MOVE n 0", "of its own"),
-        (1, "COPY n n DB 2", "of its own"),
-        (1, "SWAPDB 1 2", "of its own"),
-        (2, "MOVE other 1", "of its own"),
-        (0, "COPY a b DB 1", "of its own"),
-        (0, "EVAL redis.call('select',1) 0", "of its own"),
-        (0, "EVAL redis.call('flushall') 0", "of its own"),
+    assert!(matches!(ask(&mut client, &script), Reply::Error(text) if text.starts_with("NOSCRIPT")));
+    for (database, line, reply) in [
+        (1, "MOVE n 2", Reply::Int(1)),
+        (2, "MOVE n 0", Reply::Int(1)),
+        (0, "COPY n n DB 1", Reply::Int(1)),
+        (1, "SWAPDB 1 2", ok()),
+        (
+            0,
+            "EVAL redis.call('select',1)return(redis.call('get','other')) 0",
+            bulk("1"),
+        ),
+        (2, "LLEN long", Reply::Int(5000)),
+        (2, "QUORATE MODE cluster", ok()),
     ] {
         say(&mut client, &format!("SELECT {database}"));
-        let reply = ask(&mut client, line);
-        assert!(
-            matches!(&reply, Reply::Error(text) if text.contains(why)),
-            "{line}: {reply:?}"
-        );
+        assert_eq!(say(&mut client, line), reply, "{line}");
     }
-    for line in ["SELECT 2", "MULTI", "SELECT 1", "FLUSHDB"] {
-        say(&mut client, line);
-    }
-    assert!(matches!(ask(&mut client, "EXEC"), Reply::Error(_)));
-    assert_eq!(say(&mut client, "GET other"), bulk("1"));
-    assert_eq!(say(&mut client, "SWAPDB 2 3"), ok());
+    // Cluster mode has no coordinator.
+    assert!(matches!(ask(&mut client, "MOVE n 1"), Reply::Error(text) if text.contains("of its own")));
+    say(&mut client, "QUORATE MODE proxy");
 
     assert_eq!(say(&mut client, "QUORATE ATOMIC"), bulk("on"));
     for state in ["on", "off"] {
@@ -133,6 +126,80 @@ fn clients_go_on_in_a_database_that_has_left_for_another_node() {
         let info = String::from_utf8_lossy(&info);
         info.contains("held_slots:0") && !info.contains("commands_across_shards:0")
     });
+}
+
+#[test]
+fn a_database_moves_while_a_client_writes_to_it() {
+    const KEYS: i64 = 10_000;
+    // The clients call the cluster's database 1 their 0.
+    let cluster = start(3, 1, &["--redis-mode", "single"]);
+    let mut client = patient(&cluster);
+    let fill = b"for n = 1, 1000 do redis.call('set', ARGV[1] .. n, n, 'ex', 9999); redis.call('hset', 'h', ARGV[1] .. n, n) end";
+    for part in 0..KEYS / 1000 {
+        insist(&mut client, &[b"EVAL", fill, b"0", format!("{part}:").as_bytes()]);
+    }
+    let library =
+        b"#!lua name=l\nredis.register_function('f', function() return redis.call('hlen', 'h') end)";
+    insist(&mut client, &[b"FUNCTION", b"LOAD", library]);
+    let Reply::Array(first_page) = say(&mut client, "SCAN 0 COUNT 100") else {
+        panic!("no page")
+    };
+
+    let (is_done, rounds) = (AtomicBool::new(false), AtomicU64::new(0));
+    let (mut writer, file) = (patient(&cluster), cluster.dir.path().join("backup"));
+    std::thread::scope(|scope| {
+        let writes = scope.spawn(|| {
+            while !is_done.load(Ordering::Relaxed) {
+                let round = rounds.fetch_add(1, Ordering::Relaxed).cast_signed() + 1;
+                for (line, reply) in [
+                    (&format!("RPUSH list {round:0100}")[..], round),
+                    ("HINCRBY h 0:1 1", round + 1),
+                    (&format!("COPY 0:1 copy{round} DB 1"), 1),
+                ] {
+                    assert_eq!(say(&mut writer, line), Reply::Int(reply), "{line}");
+                }
+            }
+        });
+        let backup = scope.spawn(|| done(&cluster, "backup", &file));
+        let (code, _, error) = ctl(&cluster, 0, "database 1 --own-shard");
+        let at_the_end = rounds.load(Ordering::Relaxed);
+        until("writes go on", || {
+            rounds.load(Ordering::Relaxed) > at_the_end + 3 || writes.is_finished()
+        });
+        is_done.store(true, Ordering::Relaxed);
+        assert_eq!(code, Some(0), "{error}");
+        assert!(backup.join().unwrap()["keys"].as_i64().unwrap() > KEYS);
+    });
+
+    let rounds = rounds.into_inner().cast_signed();
+    assert_eq!(set_apart(&cluster, 1)["keys"], KEYS + 2);
+    for (line, count) in [
+        ("DBSIZE", KEYS + 2),
+        ("FCALL f 0", KEYS),
+        ("LLEN list", rounds),
+        ("PERSIST 5:5", 1),
+        ("MOVE h 1", 1),
+    ] {
+        assert_eq!(say(&mut client, line), Reply::Int(count), "{line}");
+    }
+    let (mut page, mut strings) = (first_page, 0);
+    while let [Reply::Bulk(cursor), keys] = &page[..] {
+        strings += items(keys.clone())
+            .iter()
+            .filter(|key| key.contains(&b':'))
+            .count();
+        page = match (
+            &cursor[..],
+            insist(&mut client, &[b"SCAN", cursor, b"COUNT", b"1000"]),
+        ) {
+            ([_, _, ..], Reply::Array(next)) => next,
+            _ => Vec::new(),
+        };
+    }
+    assert_eq!(strings, KEYS as usize, "a cursor from before the move goes on");
+    say(&mut client, "SELECT 1");
+    assert_eq!(say(&mut client, "DBSIZE"), Reply::Int(rounds + 1));
+    assert_eq!(say(&mut client, "HLEN h"), Reply::Int(KEYS));
 }
 
 #[test]

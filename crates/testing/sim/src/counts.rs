@@ -82,6 +82,10 @@ counts! {
         shared_entries: u64,
         /// Writes of sessions in the databases from 1 on.
         writes_in_databases: u64,
+        /// Applied steps that copy a database for a dedicated shard.
+        steps_of_moves: u64,
+        /// Applied splits that give a database a dedicated shard.
+        database_splits: u64,
         /// Times that a session has asked to be woken for a blocking command.
         waits: u64,
         /// Reads that were deferred, and that their session has resumed.

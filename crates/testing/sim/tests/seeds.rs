@@ -60,6 +60,8 @@ fn assert_everything_is_reached(summary: &Summary) {
         of_merges.iter().all(|count| count * 20 >= summary.runs),
         "{seen:?}"
     );
+    assert!(seen.database_splits * 10 >= summary.runs, "{seen:?}");
+    assert!(seen.steps_of_moves > 2 * seen.database_splits, "{seen:?}");
 }
 
 fn assert_followers_serve(summary: &Summary, one_in: u64) {

@@ -12,6 +12,7 @@ mod consensus;
 mod coordinators;
 mod counts;
 mod directed;
+mod databases;
 mod fast_path;
 mod fields;
 mod followers;
@@ -135,6 +136,7 @@ pub fn mutants() -> Vec<Mutant> {
         pipelines::MUTANTS,
         shards::MUTANTS,
         key_spaces::MUTANTS,
+        databases::MUTANTS,
         placement::MUTANTS,
         scheduling::MUTANTS,
         recovery::MUTANTS,

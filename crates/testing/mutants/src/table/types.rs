@@ -110,7 +110,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "equal positions have equal digests",
         file: "crates/models/redis/src/snapshot/transfer.rs",
-        original: "``match after.and_then(",
+        original: "``match after.map(",
         replacement: "if kind == ELEMENT { continue; }",
     },
     Mutant {
@@ -250,7 +250,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "commands answer as the model of Redis does",
         file: "crates/models/redis/src/commands/database.rs",
-        original: "`keys.location = databases.location(keys.database);`",
+        original: "`keys.enter(selected)?;`",
         replacement: "",
     },
     Mutant {

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_proto::{Answer, ForwardBody, Op, Run};
+
 use quorate_store::kv::commands::FINGERPRINT;
 use quorate_store::kv::watches;
 use quorate_store::{ClientOutcome, RequestId};
@@ -163,8 +164,9 @@ impl Groups {
                 groups.entry(operation.key.clone()).or_default().1.push(operation);
             }
         }
+        let moved_ns = first_write_after_a_move(ran);
         for (group, (writes, reads)) in groups {
-            let operations = by_position(writes, &reads);
+            let operations = by_position(writes, &reads, moved_ns);
             match check_unshrunk(&Group, &operations, budget) {
                 Verdict::Linearizable => operations
                     .iter()
@@ -187,7 +189,8 @@ impl Groups {
         let mut left = self.writes.clone();
         let mut writes = Vec::new();
         for entry in ran {
-            if matches!(entry.op, Op::FlushDatabases) {
+            // A shard that has given a database away refuses the flush.
+            if matches!((entry.op, entry.answer), (Op::FlushDatabases, Answer::Ok)) {
                 writes.push((entry.applied_ns, flush_all()));
             }
             let (Some((database, run)), Some(seed)) = (run_of(entry.op), entry.seed) else {
@@ -288,13 +291,37 @@ fn flush_all() -> Operation {
     }
 }
 
+/// When a second shard first applied a write in one of the databases 1 to 15, or else the end of time.
+fn first_write_after_a_move(ran: &[Ran<'_>]) -> u64 {
+    let mut writes = ran.iter().filter(|write| matches!(write.op, Op::RunIn(_)));
+    let first = writes.next().map(|write| write.shard);
+    writes
+        .find(|write| Some(write.shard) != first)
+        .map_or(u64::MAX, |write| write.applied_ns)
+}
+
+fn database_of(operation: &Operation) -> u8 {
+    match &operation.command {
+        Command::Run(run) => run.database,
+        _ => 0,
+    }
+}
+
 /// Converts the operations to the model's time. A read comes after all writes that were answered before it was sent,
 /// and before all writes that were applied after it was answered.
-fn by_position(writes: Writes, reads: &[&Operation]) -> Vec<Operation> {
-    let mut due = vec![u64::MAX; writes.len() + 1];
-    for (at, (_, write)) in writes.iter().enumerate().rev() {
-        due[at] = due[at + 1].min(write.ended().unwrap_or(u64::MAX));
-    }
+///
+/// From `moved_ns` on the databases are in different logs, which have no common order. So the answer to a write in one
+/// database says nothing about the writes before it in another.
+fn by_position(writes: Writes, reads: &[&Operation], moved_ns: u64) -> Vec<Operation> {
+    let due_in = |database| {
+        let mut due = vec![u64::MAX; writes.len() + 1];
+        for (at, (applied_ns, write)) in writes.iter().enumerate().rev() {
+            let counts = *applied_ns < moved_ns || database_of(write) == database;
+            due[at] = due[at + 1].min(write.ended().filter(|_| counts).unwrap_or(u64::MAX));
+        }
+        due
+    };
+    let mut dues = BTreeMap::new();
     let time = |position: usize, at_ns: u64| (position as u64) << TIME_BITS | at_ns;
     let between = |mut operation: Operation, from, until| {
         operation.invoked = from;
@@ -306,6 +333,9 @@ fn by_position(writes: Writes, reads: &[&Operation]) -> Vec<Operation> {
     let mut operations = Vec::with_capacity(writes.len() + reads.len());
     for read in reads {
         let (sent, answered) = (read.invoked, read.ended().unwrap_or(read.invoked));
+        let due = dues
+            .entry(database_of(read))
+            .or_insert_with_key(|database| due_in(*database));
         let least = due.partition_point(|due| *due < sent);
         let most = writes.partition_point(|(applied, _)| *applied < answered);
         operations.push(between((*read).clone(), time(least, sent), time(most, answered)));
@@ -347,6 +377,7 @@ fn impossible(group: &[u8], why: &Explanation) -> Violation {
 #[cfg(test)]
 mod tests {
     use quorate_proto::{Query, ReplyWriter};
+    use quorate_storage::ShardId;
     use quorate_store::Refusal;
 
     use super::*;
@@ -382,6 +413,7 @@ mod tests {
         let ran: Vec<_> = applied
             .iter()
             .map(|&applied_ns| Ran {
+                shard: ShardId(1),
                 applied_ns,
                 op,
                 seed: Some(1),

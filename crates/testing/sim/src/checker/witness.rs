@@ -19,9 +19,10 @@ use quorate_proto::{
     self as proto, Command as LogCommand, Commands, Epoch, ForwardBody, Merge, MergeStep, Op, SessionTotals,
 };
 use quorate_raft::{Entry, Index, Payload};
-use quorate_request::{Address, Span};
+use quorate_request::{Address, Span, Unsplittable, UnsplittableSet};
 use quorate_storage::ShardId;
-use quorate_storage::engine::{Engine, EngineError, ModelDisk, ModelEngine};
+use quorate_storage::engine::{Engine, EngineError, ModelDisk, ModelEngine, View};
+use quorate_store::kv::database_ranges::{elements, expiry, garbage, keys, table};
 use quorate_store::kv::sessions::{self, Standing};
 use quorate_store::kv::{self, Space, Spaces, Txn};
 
@@ -46,6 +47,7 @@ pub(crate) struct Witness {
 
 /// A write that ran.
 pub(super) struct Ran<'a> {
+    pub(super) shard: ShardId,
     /// When it was first applied.
     pub(super) applied_ns: u64,
     pub(super) op: &'a Op,
@@ -163,6 +165,7 @@ impl Witness {
             .zip(self.answers()?)
             .filter_map(|(write, answer)| {
                 Some(Ran {
+                    shard: write.shard,
                     applied_ns: write.applied_ns,
                     op: &write.command.as_ref()?.op,
                     seed: self.sent_seed(write),
@@ -303,6 +306,22 @@ struct Shard {
     epoch: Epoch,
     /// The merge for which the shard is frozen (F1).
     frozen: Option<Merge>,
+    /// Which of the databases 1 to 15 it has, if it has slot 0.
+    databases: UnsplittableSet,
+}
+
+impl Shard {
+    fn has_databases_of(&self, op: &Op) -> bool {
+        let pairs = op
+            .commands()
+            .into_iter()
+            .flat_map(|(selected, run)| kv::dedicated::pairs_of(selected, run));
+        let mut used = pairs
+            .flatten()
+            .map(Unsplittable::Database)
+            .chain(kv::dedicated::unsplittable_of_op(op));
+        used.all(|database| self.databases.contains(database))
+    }
 }
 
 impl State {
@@ -327,6 +346,7 @@ impl State {
             stamp_ms: 0,
             frozen: None,
             span: Span::ALL_SLOTS,
+            databases: UnsplittableSet(u16::MAX),
             epoch: Epoch {
                 conf_ver: 1,
                 version: 1,
@@ -355,7 +375,13 @@ impl State {
             return Ok(None);
         }
         if let Op::Split(split) = op {
-            self.split(id, split)?;
+            match Unsplittable::database_at(split.border.slot()) {
+                Some(database) => self.split_database(id, split, database)?,
+                None => self.split(id, split)?,
+            }
+            return Ok(None);
+        }
+        if !shard.has_databases_of(op) {
             return Ok(None);
         }
         if kv::slots_of_op(op).any(|slot| !shard.span.contains(&Address::from_slot(slot))) {
@@ -424,7 +450,6 @@ impl State {
         };
         match (step, open) {
             (MergeStep::Freeze(merge), _) if shard.frozen.is_none() => {
-                // The epoch here may lag, because splits that give a database its own shard are not modeled.
                 let is_current = |side: &&proto::MergeSide| {
                     side.span.has_hash_slots()
                         && side.epoch.version >= shard.epoch.version
@@ -457,6 +482,7 @@ impl State {
                     stamp_ms: left.stamp_ms.max(right.stamp_ms),
                     span: merge.span(),
                     epoch: merge.epoch(),
+                    databases: left.databases,
                     frozen: None,
                 };
                 let batch = txn.into_batch();
@@ -465,6 +491,52 @@ impl State {
             }
             _ => {}
         }
+        Ok(())
+    }
+
+    /// Gives a database a shard of its own. That simply begins with a copy of all rows, so the replay does not depend on how
+    /// replicas stage them.
+    fn split_database(
+        &mut self,
+        shard: ShardId,
+        split: &proto::Split,
+        database: u8,
+    ) -> Result<(), EngineError> {
+        let (to, own) = (
+            self.new_space(),
+            UnsplittableSet::NONE.with(Unsplittable::Database(database)),
+        );
+        let Some(parent) = self
+            .shards
+            .get_mut(&shard)
+            .filter(|parent| parent.epoch == split.epoch)
+        else {
+            return Ok(());
+        };
+        parent.databases.0 &= !own.0;
+        parent.epoch.version += 1;
+        let mut txn = Txn::new(&self.content);
+        sessions::copy(&mut txn, &self.content, (parent.sessions, to))?;
+        kv::Generations::new(parent.sessions).copy_to(&mut txn, to)?;
+        for range in [table, keys, elements, garbage, expiry] {
+            let ((start, end), (prefix, _)) = (range(parent.sessions), range(to));
+            for pair in self.content.scan(&start, &end) {
+                let (row, value) = pair?;
+                txn.put([&prefix[..], &row[start.len()..]].concat(), value);
+            }
+        }
+        kv::dedicated::give_away(&mut txn, parent.sessions, database)?;
+        let span = Span::from_slots(kv::DATABASES_SLOT..kv::DATABASES_SLOT + 1);
+        let child = Shard {
+            sessions: to,
+            span,
+            databases: own,
+            frozen: None,
+            ..*parent
+        };
+        let batch = txn.into_batch();
+        self.content.write(batch)?;
+        self.shards.insert(split.child, child);
         Ok(())
     }
 

@@ -3,6 +3,7 @@
 
 use quorate_proto::Feature;
 use quorate_resp::ClientLimits;
+use quorate_store::kv::dedicated;
 use quorate_store::{ClientOutcome, ClientRequest, Input, Refusal, RequestId, RouteMode};
 
 use super::connections::record_reply;
@@ -10,6 +11,7 @@ use super::requests::Route;
 use super::sessions::Arrival;
 use super::turn::{Connection, Turn};
 use super::{Cluster, translation};
+use crate::plan::Fault;
 use crate::violation::Violation;
 
 /// For clients that write RESP commands and read the replies themselves.
@@ -44,7 +46,8 @@ impl Cluster {
     /// Sends a request to a running node, as Redis commands on the connection of its stream. A request that has no
     /// Redis command goes straight to the store, like those of the HTTP API.
     pub(crate) fn request(&mut self, node: usize, request: ClientRequest) {
-        let Some((database, commands)) = translation::commands_of(&request) else {
+        let commands = translation::commands_of(&request).filter(|_| !self.may_need_coordinator(&request));
+        let Some((database, commands)) = commands else {
             return self.input(node, Input::Client(request));
         };
         if database > 0 && !self.nodes[node].knows(Feature::Databases) {
@@ -70,6 +73,13 @@ impl Cluster {
         };
         self.connections
             .send((&mut self.sim, &mut self.nodes), connection, &lines, limits);
+    }
+
+    /// Whether a request uses two databases that may come to lie in different shards. A session would then send it to the
+    /// coordinator, whose writes the checkers cannot find in the logs. Without a session it is refused as not applied.
+    fn may_need_coordinator(&self, request: &ClientRequest) -> bool {
+        let has_pair = |(database, run)| dedicated::pairs_of(database, run).next().is_some();
+        self.sim.plan.uses(Fault::MoveDatabase) && translation::run_of(&request.body).is_some_and(has_pair)
     }
 
     /// Drops the connection of a request without its node noticing.

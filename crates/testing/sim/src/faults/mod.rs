@@ -178,6 +178,7 @@ impl Faults {
                 Fault::Members => self.change_members(cluster, operators),
                 Fault::Split => self.split(cluster, operators, &oracles.ranges),
                 Fault::Merge => self.merge_repeatedly(cluster, operators, &oracles.ranges, merges::REPEATS),
+                Fault::MoveDatabase => self.move_database(cluster, operators),
                 Fault::Place => self.place(cluster, operators, config),
                 Fault::Drain => self.drain(cluster, operators),
                 Fault::Birth => self.bring_machine(cluster, operators),
@@ -317,7 +318,8 @@ impl Faults {
             | Fault::Place
             | Fault::Drain
             | Fault::Birth
-            | Fault::MidChange => {}
+            | Fault::MidChange
+            | Fault::MoveDatabase => {}
             // These are properties of the whole safety phase.
             Fault::Loss
             | Fault::Repetition

@@ -1,11 +1,13 @@
-//! Random membership changes and splits of shards during faults.
+//! Random membership changes, splits of shards and moves of databases during faults.
 //!
 //! Codes such as L3 name rules in `docs/internals/rules.md`.
 
 use std::ops::Range;
 
-use quorate_proto::{Manage, Service};
+use quorate_proto::{Feature, ForwardBody, Manage, Service, Unsplittable};
+use quorate_request::DATABASES_SLOT;
 use quorate_storage::StoreId;
+use quorate_store::Target;
 
 use super::Faults;
 use crate::cluster::{Asker, Cluster, Event};
@@ -77,6 +79,43 @@ impl Faults {
                 self.rng.below(commit_us),
                 Event::Ask(Asker::Burst { client, hot, left: 0 }),
             );
+        }
+    }
+
+    /// Requests that one of the clients' databases move to a dedicated shard, and keeps their shard busy meanwhile.
+    pub(super) fn move_database(&mut self, cluster: &mut Cluster, operators: &mut Operators) {
+        // Before that version the split may be refused, which the checkers could not tell from the log.
+        let is_old = |node: &usize| {
+            cluster.nodes[*node].is_up() && !cluster.nodes[*node].knows(Feature::MovableDatabases)
+        };
+        if (0..cluster.nodes.len()).any(|node| is_old(&node)) {
+            return;
+        }
+        let (node, database) = (
+            self.any_node(cluster),
+            Unsplittable::Database(self.rng.range(1, 3) as u8),
+        );
+        let body = ForwardBody::Manage(Manage::SplitAt(database.address()));
+        operators
+            .shards
+            .send(cluster, node, Target::Slot(DATABASES_SLOT), body, None);
+        let groups = Vec::from_iter(
+            self.groups
+                .iter()
+                .copied()
+                .filter(|key| self.slots[*key] == Some(DATABASES_SLOT)),
+        );
+        for client in (0..self.clients).cycle().take(BURST_REQUESTS) {
+            let (hot, after_us) = (
+                *self.rng.pick(&groups),
+                self.rng.below(4 * cluster.sim.plan.store.tick_us),
+            );
+            cluster
+                .sim
+                .after(after_us, Event::Ask(Asker::Burst { client, hot, left: 0 }));
+        }
+        if cluster.sim.plan.uses(Fault::PowerLoss) && self.rng.one_in(3) {
+            self.triggers.await_new_log(&mut self.rng);
         }
     }
 

@@ -4,9 +4,11 @@
 use std::collections::BTreeSet;
 
 use quorate_model_ordered as ordered;
+use quorate_raft::Role;
 use quorate_request::Span;
 use quorate_storage::ShardId;
 use quorate_store::SLOTS;
+use quorate_store::kv::dedicated::MoveState;
 use quorate_store::kv::{self, Space};
 use quorate_store::rsm::CONTROLLER;
 
@@ -25,6 +27,24 @@ pub(super) fn left_behind(cluster: &Cluster) -> Result<Option<String>, Violation
             && let Some(what) = left_on(node, process)?
         {
             return Ok(Some(format!("node {} holds {what}", at + 1)));
+        }
+    }
+    Ok(None)
+}
+
+/// Describes the first leader that is still copying a database for a dedicated shard.
+pub(super) fn moving(cluster: &Cluster) -> Result<Option<String>, Violation> {
+    for (at, node) in cluster.nodes.iter().enumerate() {
+        let Some(process) = &node.process else { continue };
+        for replica in node.status.iter().filter(|replica| replica.role == Role::Leader) {
+            let store = process.store_of(replica.shard);
+            let Some(of) = store.descriptor(replica.shard) else {
+                continue;
+            };
+            let state = MoveState::load(store.engine(), of.sessions).map_err(Violation::unreadable)?;
+            if let Some(database) = state.database() {
+                return Ok(Some(format!("node {} is copying database {database}", at + 1)));
+            }
         }
     }
     Ok(None)

@@ -7,6 +7,7 @@
 //! | if one link stays cut: cross-shard commands succeed through every node, and all below holds too | `cut_link` |
 //! | every shard accepts a write through every node, and every request is answered | |
 //! | every damaged replica is rebuilt, or removed from its shard | |
+//! | a database that is moving gets its shard | `leftovers` |
 //! | shards are where the config wants them | `placement` |
 //! | blocked clients are served, and messages reach every node | `queues/liveness` |
 //! | transactions end, all ordered keys can be read, and the safe point rises | `ordered` |
@@ -104,6 +105,13 @@ impl World {
         })?;
         self.finish_upgrade()?;
         self.finish_ordered()?;
+        let property = "the move of a database ends once faults have ended";
+        self.wait(
+            property,
+            self.now_us() + IDS_US + EQUAL_TICKS * tick_us,
+            20_000,
+            |world| leftovers::moving(&world.cluster),
+        )?;
         let answered_us = self.now_us();
         if is_scheduled {
             let property = "the placement comes about once faults have ended";

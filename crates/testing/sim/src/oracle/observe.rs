@@ -3,7 +3,7 @@
 //!
 //! Codes such as P7 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Commands, PeerMessage, Service};
+use quorate_proto::{Commands, Op, PeerMessage, Service, Unsplittable};
 use quorate_raft::{Entry, Index, Payload, Role};
 use quorate_storage::ShardId;
 use quorate_storage::log::LogOp;
@@ -139,6 +139,13 @@ impl Oracles {
             {
                 cluster.sim.counts.coverage.shared_entries +=
                     u64::from(Commands::decode(data).nth(1).is_some());
+                match &command.op {
+                    Op::MoveDatabase { .. } => cluster.sim.counts.coverage.steps_of_moves += 1,
+                    Op::Split(split) if Unsplittable::at(split.border.slot()).is_some() => {
+                        cluster.sim.counts.coverage.database_splits += 1
+                    }
+                    _ => {}
+                }
                 self.shard_time.applied(*shard, command.stamp_ms, || {
                     let (applied, _) = cluster.nodes[node]
                         .process

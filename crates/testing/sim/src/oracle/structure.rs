@@ -31,6 +31,8 @@ const SCRIPTS: u64 = UNCOUNTED - 1;
 /// Placeholders for databases that are stored in other shards. No row may use them.
 const ELSEWHERE: [u64; 2] = [u64::MAX - 33, u64::MAX - 34];
 
+/// The generation of the rows in which a move has recorded its progress. The dedicated shard removes them.
+const PROGRESS_OF_MOVE: u64 = u64::MAX - 35;
 const CHUNK_BYTES: u64 = 16 << 10;
 
 /// The slot of a row, or `None` outside database 0.
@@ -70,7 +72,8 @@ pub(super) fn check(view: &dyn View, spaces: Spaces) -> Result<u64, Violation> {
     scan.each(kv::generations_range(space), |scan, (row, value)| {
         match row.len() {
             HEADER => scan.last = u64::from_le_bytes(field(value, 0)?),
-            _ => scan.is_converted = field(value, 8)? == [0],
+            _ if row.ends_with(b"f") => scan.is_converted = field(value, 8)? == [0],
+            _ => {}
         }
         Ok(())
     })?;
@@ -123,7 +126,7 @@ impl Scan<'_> {
     fn claim(&mut self, generation: u64, place: Place, used: Use) -> Result<(), Violation> {
         let detail = match self.uses.get(&(place, generation)) {
             Some(other) => format!("generation {generation} is {other:?} and {used:?}"),
-            None if self.last < generation && generation < SCRIPTS => {
+            None if self.last < generation && generation < SCRIPTS && generation != PROGRESS_OF_MOVE => {
                 format!(
                     "generation {generation} is in use, and the count is at {}",
                     self.last

@@ -49,6 +49,10 @@ impl Plan {
         let is_placed = spares > 0;
         let mut faults = faults_of(profile, store.leases, rng);
         faults.extend(operations_of(profile, workloads, placing, extra_rng));
+        if workloads.moves_databases {
+            let others: u64 = faults.iter().map(|(_, weight)| weight).sum();
+            faults.push((Fault::MoveDatabase, others / 2 + 1));
+        }
         // Rot may hit several nodes, which is only a minority of each shard while no shard moves. `add_damage` covers
         // moving shards.
         if faults.iter().any(|(fault, _)| fault.moves()) {

@@ -124,6 +124,8 @@ faults! {
     Damage = "damage",
     /// An operator merges two shards, and most often a node is hit at one of the steps (rules F).
     Merge = "merge",
+    /// Not a fault: an operator moves a database to a dedicated shard (rules I).
+    MoveDatabase = "move-database",
 }
 
 impl Fault {
@@ -138,6 +140,7 @@ impl Fault {
                 | Fault::Drain
                 | Fault::Birth
                 | Fault::MidChange
+                | Fault::MoveDatabase
         )
     }
 

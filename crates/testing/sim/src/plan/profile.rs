@@ -233,7 +233,17 @@ impl Profile {
                 all
             }
             Profile::Everything | Profile::Queues | Profile::Followers | Profile::Ordered => {
-                let mut all = [NETWORK, DEATH, DISK, CLOCK, MOVES, SPLITS, PLACEMENT].concat();
+                let mut all = [
+                    NETWORK,
+                    DEATH,
+                    DISK,
+                    CLOCK,
+                    MOVES,
+                    SPLITS,
+                    PLACEMENT,
+                    &[Fault::MoveDatabase],
+                ]
+                .concat();
                 all.sort_unstable();
                 all.dedup();
                 all

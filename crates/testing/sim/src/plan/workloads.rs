@@ -18,6 +18,8 @@ pub(super) struct Workloads {
     pub(super) ordered: bool,
     /// Cross-shard transactions. Their clients flush database 0, so no other Redis workload runs with them.
     pub(super) transactions: bool,
+    /// An operator moves the databases of the other clients to dedicated shards.
+    pub(super) moves_databases: bool,
 }
 
 impl Workloads {
@@ -32,6 +34,7 @@ impl Workloads {
             follower_reads: has(Profile::Followers, 3),
             ordered: has(Profile::Ordered, 6),
             transactions,
+            moves_databases: profile == Profile::Everything && !transactions && rng.one_in(3),
         }
     }
 }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_proto::Op;
+use quorate_proto::{Answer, Op};
 
 use super::clients::Job;
 use super::jobs::{self, End, KeyGroup, LOOKS, Part, SCRIPT, SEEDS, Step};
@@ -88,7 +88,7 @@ pub(super) fn check(
     let digest = String::from_utf8_lossy(&quorate_lua::digest(SCRIPT.as_bytes())).into_owned();
     for entry in log {
         let job = match &entry.command.op {
-            Op::FlushDatabases => {
+            Op::FlushDatabases if *entry.answer == Answer::Ok => {
                 for group in (0..groups.len()).filter(|group| groups[*group].database > 0) {
                     replay.models[group] = Model::default();
                     replay.changed(group, entry.applied_us);

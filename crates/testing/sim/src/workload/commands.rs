@@ -8,13 +8,13 @@ use quorate_client_core::resp::Reply;
 use quorate_client_core::{
     AttemptEnd, BackgroundCall, Command, Effect, Error, Mode, Moment, Once, Route, SessionId, Step,
 };
-use quorate_proto::{Answer, ForwardBody, Op, UnknownReason};
+use quorate_proto::{Answer, Feature, ForwardBody, Op, UnknownReason, Unsplittable};
 use quorate_request::session_id;
 use quorate_store::{ClientOutcome, ClientRequest, ReadFrom, Refusal, RequestId, RouteMode};
 
 use super::key::Operation;
 use super::library::{DEADLINE_MS, Goal, Running, State, Wanted, micros, node_at, outcome_of, session};
-use super::probes::{Expected, SESSION};
+use super::probes::{Expected, SESSION, database_of};
 use super::{Action, Sender, Workload};
 use crate::cluster::Node;
 use crate::violation::Violation;
@@ -181,13 +181,19 @@ impl Workload {
                 let session = once.map(|once| session(once.write, once.lowest));
                 (wanted, wanted.body.clone(), session)
             }
+            Goal::Status(wanted, _)
+                if database_of(&wanted.body).is_some() && !nodes[node].knows(Feature::Databases) =>
+            {
+                return Err(AttemptEnd::NotSent("SELECT has failed".to_owned()));
+            }
             Goal::Status(wanted, write) => {
                 let key = self.keys[wanted.operation.key].settled();
-                (
-                    wanted,
-                    ForwardBody::Write(Op::Settle { key }),
-                    Some(session(*write, 0)),
-                )
+                let question =
+                    match database_of(&wanted.body).filter(|_| nodes[node].knows(Feature::CrossShard)) {
+                        Some(database) => Op::SettleAt(Unsplittable::Database(database).address()),
+                        None => Op::Settle { key },
+                    };
+                (wanted, ForwardBody::Write(question), Some(session(*write, 0)))
             }
         };
         if running.attempts > 1 && session.is_some() {

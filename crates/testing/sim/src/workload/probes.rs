@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use quorate_client_core::{Command, Once};
-use quorate_proto::{Answer, ForwardBody, Op, Session};
+use quorate_proto::{Answer, ForwardBody, Op, Run, Session, Unsplittable};
 use quorate_store::{ClientOutcome, Refusal, kv};
 
 use crate::rng::Rng;
@@ -54,11 +54,25 @@ impl Expected {
             Self::Acknowledged => (body.clone(), seq + 1),
             Self::Other => {
                 let value = Bytes::from_static(b"never");
-                let other = Op::Append {
-                    key: neighbour,
-                    value,
+                let other = match database_of(body) {
+                    None => ForwardBody::Write(Op::Append {
+                        key: neighbour,
+                        value,
+                    }),
+                    Some(database) => {
+                        let (keys, commands) = (
+                            vec![neighbour.clone()],
+                            vec![vec!["append".into(), neighbour, value]],
+                        );
+                        Run {
+                            keys,
+                            commands,
+                            ..Run::default()
+                        }
+                        .into_body(database, true)
+                    }
                 };
-                (ForwardBody::Write(other), 0)
+                (other, 0)
             }
         }
     }
@@ -73,6 +87,12 @@ impl Expected {
             _ => true,
         }
     }
+}
+
+/// The database whose shard keeps the answer of a write, which may be a dedicated shard. `None` in database 0.
+pub(super) fn database_of(body: &ForwardBody) -> Option<u8> {
+    let ForwardBody::Write(op) = body else { return None };
+    Unsplittable::database_at(kv::dedicated::unsplittable_of_op(op)?.slot())
 }
 
 /// A write that is about to be resent.

@@ -28,6 +28,7 @@ mod bystanders;
 mod clients;
 mod clocks;
 mod coordinators;
+mod databases;
 mod decisions;
 mod gathered;
 mod holds;
@@ -64,6 +65,7 @@ pub(crate) fn all() -> Vec<fn(u64) -> Played> {
         gathered::SCENES,
         bystanders::SCENES,
         coordinators::SCENES,
+        databases::SCENES,
     ]
     .concat()
 }

@@ -1,9 +1,17 @@
-//! Scripted tests in which an empty database gets a dedicated shard while clients use it.
+//! Scripted tests of the split that gives a database a dedicated shard while clients use it. `batches/databases.rs` has those
+//! of the copy before it.
+
+use std::cell::Cell;
+use std::rc::Rc;
 
 use bytes::Bytes;
-use quorate_proto::{Answer, CommandError, ForwardBody, Manage, Op, Reply, Run, Unsplittable};
+use quorate_proto::{
+    Answer, CLUSTER_VERSION_MAX, CommandError, Feature, ForwardBody, Manage, Op, PeerMessage, Reply, Run,
+    Unsplittable,
+};
+use quorate_raft::{MessageBody, Payload};
 use quorate_request::DATABASES_SLOT;
-use quorate_sim::script::{MILLISECOND, Verdict};
+use quorate_sim::script::{MILLISECOND, Passing, Verdict};
 use quorate_sim::{SECOND, Setup, Violation, World};
 use quorate_store::{ClientOutcome, RequestId, Target, kv};
 
@@ -25,10 +33,16 @@ fn a_database_stays_away_from_a_shard_that_is_recovered_from_before_its_split() 
     row("databases", CLUSTER_SEEDS, is_recovered_from_before_the_split);
 }
 
+#[test]
+fn a_database_with_keys_stays_until_the_cluster_is_upgraded() {
+    row("databases", CLUSTER_SEEDS, stays_until_the_upgrade);
+}
+
 /// The entry point for mutation testing.
 #[allow(dead_code, reason = "the search for mutants calls it")]
 pub(crate) fn run(seed: u64) -> Result<(), Violation> {
     leaves_its_shard(seed)?;
+    stays_until_the_upgrade(seed)?;
     is_recovered_from_before_the_split(seed)
 }
 
@@ -38,14 +52,14 @@ fn leaves_its_shard(seed: u64) -> Result<(), Violation> {
     let (mut world, mut chance) = (setup.log_entries(16).start(), Chance::new(seed));
     world.await_queues()?;
     world.run_for(3 * SECOND)?;
-    a_write_comes_first(&mut world)?;
+
     writes_follow_in_the_log(&mut world, 2)?;
     answers_go_along(&mut world)?;
     a_replica_lags(&mut world, &mut chance)?;
     writes_follow_in_the_log(&mut world, 5)?;
     world.power_loss_everywhere();
-    for (database, count) in [(1, 1), (2, 5), (3, 1), (4, 1), (5, 5)] {
-        assert_eq!(ask(&mut world, split(database))? == Answer::Ok, database > 1);
+    for (database, count) in [(2, 5), (3, 1), (4, 1), (5, 5)] {
+        assert_eq!(ask(&mut world, split(database))?, Answer::Ok);
         assert_eq!(ask(&mut world, command(database, "incrby n 0"))?, int(count));
     }
     assert_eq!(world.shards().len(), 6, "a database leaves once");
@@ -96,26 +110,45 @@ fn is_recovered_from_before_the_split(seed: u64) -> Result<(), Violation> {
     world.content(survivor, FIRST).map(|_| ())
 }
 
-/// The database is still empty when the leader is asked.
-fn a_write_comes_first(world: &mut World) -> Result<(), Violation> {
+/// The database is still empty when the leader is asked. Its keys, which an older release has written, move after the upgrade.
+fn stays_until_the_upgrade(seed: u64) -> Result<(), Violation> {
+    let mut world = Setup::new(5).replicas(3).seed(seed).start();
+    world.set_release(Feature::LargeKeys.since());
+    world.await_queues()?;
+    world.run_for(3 * SECOND)?;
     let leader = world.await_leader(FIRST)?;
     let asked = world.request(leader, TARGET, split(1));
     world.request(leader, TARGET, command(1, "incr n"));
     assert_eq!(
-        outcome(world, asked)?,
+        outcome(&mut world, asked)?,
         Some(Answer::Error(CommandError::DatabaseNotEmpty)),
         "a database with keys stays"
     );
-    Ok(())
+    assert_eq!(ask(&mut world, split(2))?, Answer::Ok, "an empty one leaves");
+    for node in 0..5 {
+        world.restart_with_release(node, CLUSTER_VERSION_MAX);
+        world.run_for(SECOND)?;
+    }
+    world.wait_until("the cluster switches its version", PATIENCE_US, |world| {
+        (0..5).all(|node| world.knows(node, Feature::MovableDatabases))
+    })?;
+    assert_eq!(ask(&mut world, split(1))?, Answer::Ok);
+    assert_eq!(ask(&mut world, command(1, "incr n"))?, int(2));
+    close(world)
 }
 
 fn writes_follow_in_the_log(world: &mut World, database: u8) -> Result<(), Violation> {
     let leader = world.await_leader(FIRST)?;
     world.await_equal(FIRST, PATIENCE_US)?;
-    let last = |world: &World| world.replica(leader, FIRST).map(|replica| replica.last);
-    let before = last(world);
+    let is_proposed = Rc::new(Cell::new(false));
+    let seen = Rc::clone(&is_proposed);
+    let filter = world.filter(move |passing| {
+        seen.set(seen.get() || appends_split(passing));
+        Verdict::Pass
+    });
     let asked = world.request(leader, TARGET, split(database));
-    world.wait_until("the split is proposed", PATIENCE_US, |world| last(world) > before)?;
+    world.wait_until("the split is proposed", PATIENCE_US, |_| is_proposed.get())?;
+    world.unfilter(filter);
     let writes = [0, 1, 2, 3, 4].map(|node| world.request(node, TARGET, command(database, "incr n")));
     assert_eq!(outcome(world, asked)?, Some(Answer::Ok));
     for write in writes {
@@ -127,6 +160,18 @@ fn writes_follow_in_the_log(world: &mut World, database: u8) -> Result<(), Viola
         "no write stays behind"
     );
     Ok(())
+}
+
+fn appends_split(passing: &Passing<'_>) -> bool {
+    let PeerMessage::Raft(envelope) = passing.message else {
+        return false;
+    };
+    let MessageBody::Append { entries, .. } = &envelope.message.body else {
+        return false;
+    };
+    entries
+        .iter()
+        .any(|entry| matches!(&entry.payload, Payload::Normal(data) if quorate_proto::is_split(data)))
 }
 
 fn answers_go_along(world: &mut World) -> Result<(), Violation> {
