@@ -80,14 +80,7 @@ fn the_page_has_what_is_declared() {
     // Drawing a type also draws all types that it contains.
     draw!(PeerMessage, NodeMessage, Op, SessionWrite);
     draw!(Admission, Config, Delta, FirstState);
-    draw!(
-        StoreRow,
-        ShardRow,
-        PlannedMove,
-        MoveRow,
-        LossRow,
-        crate::OperationRow
-    );
+    draw!(StoreRow, ShardRow, PlannedMove, MoveRow, LossRow, OperationRow);
     draw!(LockedSlots, OptimisticAnswer, TimedLockedSlots);
     draw!(Moment, Record);
     crate::ArchiveAnswer::draw(&mut page);
