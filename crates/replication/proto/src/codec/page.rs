@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use super::Wire;
 use crate::{
     Admission, Config, Delta, FirstState, LockedSlots, LossRow, Moment, MoveRow, NodeMessage, Op,
-    OptimisticAnswer, PeerMessage, PlannedMove, Record, SessionWrite, ShardRow, StoreRow, TimedLockedSlots,
+    OperationRow, OptimisticAnswer, PeerMessage, PlannedMove, Record, SessionWrite, ShardRow, StoreRow,
+    TimedLockedSlots,
 };
 
 /// Returns a type's name, and adds its table to the page.
