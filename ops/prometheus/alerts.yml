@@ -200,6 +200,16 @@ groups:
           summary: "At this rate the disk of {{ $labels.instance }} is full within four hours."
           description: Add space, delete keys, or add nodes so that shards move away.
 
+      - alert: QuorateNoRoomForReplicas
+        expr: quorate_controller_repairs_blocked > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A disk is filling or a shard lacks a replica, and no other store can take the data."
+          description: >-
+            `quorate ctl moves` names the shards and stores. Add a node to their group, add space, or delete keys.
+
       - alert: QuorateLogSyncsSlow
         expr: histogram_quantile(0.99, rate(quorate_log_sync_duration_seconds_bucket[5m])) > 0.1
         for: 10m
