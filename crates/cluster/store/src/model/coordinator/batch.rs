@@ -7,12 +7,12 @@
 //!
 //! Codes such as O4 name rules in `docs/internals/rules.md`.
 
+mod passes;
+
 use std::collections::VecDeque;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use quorate_model_redis::cross_shard::locks::LockSet;
-use quorate_model_redis::cross_shard::{BatchExecutor, ClockReading, LocalTime, Need, RecentKeys, Signals};
+use quorate_model_redis::cross_shard::{BatchExecutor, ClockReading, Need, Signals};
 use quorate_proto::{
     Answer, BatchId, CommandError, Lock, LockSlots, LockedSlots, Outcome, TimedLockedSlots, Work,
 };
@@ -25,7 +25,6 @@ use super::io::{Environment, Outbox};
 use super::member::Member;
 use super::pace::Pace;
 use super::participants::Participants;
-use super::pass::{Pass, PassResult};
 use super::queue::Queue;
 use super::read_ahead::ReadAhead;
 use crate::api::{ClientOutcome, Refusal};
@@ -37,20 +36,10 @@ const SHARED_PASSES_MAX: u32 = 8;
 /// So they do after two passes and this time.
 const SHARED_US_MAX: u64 = 500_000;
 
-/// A pass is stopped this many ticks after its first miss, even if it keeps finding others.
-const MISSING_TICKS_MAX: u32 = 10;
-
-/// A batch that has run for this long keeps only the transactions that its last pass reached.
-const RUNNING_US_MAX: u64 = 40_000;
-
 const FETCHED_BYTES_MAX: usize = 256 << 20;
 /// Tree pages have a separate limit, because each member of a sorted set is fetched with its whole leaf.
 const FETCHED_PAGE_BYTES_MAX: usize = 1 << 30;
 const READS_TOO_MUCH: &str = "ERR the transaction over slots reads more than 256 MiB; it has changed nothing";
-
-/// SCRIPT KILL spares a batch younger than this, so that it does not hit other clients' quick scripts.
-const KILLED_FROM_US: u64 = 100_000;
-const KILLED: &str = "ERR Script killed by user with SCRIPT KILL; it has changed nothing";
 
 /// The lock timeout doubles for each failed batch of a transaction, at most this many times.
 const DOUBLINGS_MAX: u32 = 3;
@@ -385,80 +374,6 @@ impl Batch {
         first_ms.max(1) << failures.unwrap_or(0).min(DOUBLINGS_MAX)
     }
 
-    /// Begins a pass, unless the clock of a shard must be read again first.
-    fn begin_pass(&mut self, env: &Environment<'_>, out: &mut Outbox) {
-        let Times { mono_us, wall_ms } = env.times;
-        let unconfirmed = self.executor.choose_times(LocalTime { mono_us, wall_ms });
-        if !unconfirmed.is_empty() {
-            let lock_timeout_ms = self.lock_timeout_ms(env);
-            return self
-                .participants
-                .ask_for_clocks(&unconfirmed, lock_timeout_ms, out);
-        }
-        self.began_us.get_or_insert(mono_us);
-        self.passes += 1;
-        self.run_pass(Signals::default(), env, out);
-    }
-
-    /// Begins the batch with a pass on old values, which predicts the rows that its transactions will read.
-    pub(super) fn begin_reconnaissance(
-        &mut self,
-        recent: Arc<RecentKeys>,
-        env: &Environment<'_>,
-        out: &mut Outbox,
-    ) {
-        self.executor.recent = Some(recent);
-        // Nothing of this pass counts, so it is stopped as soon as one that has missed a row.
-        let signals = Signals::default();
-        signals.misses.store(1, Ordering::Relaxed);
-        self.run_pass(signals, env, out);
-    }
-
-    fn run_pass(&mut self, signals: Signals, env: &Environment<'_>, out: &mut Outbox) {
-        let left = &self.admitted.members[self.executor.count()..];
-        out.output.passes.push(Pass {
-            batch: self.id,
-            transactions: left
-                .iter()
-                .map(|member| Arc::clone(&member.transaction))
-                .collect(),
-            executor: std::mem::take(&mut self.executor),
-            wall_ms: env.times.wall_ms,
-            key_events: env.pubsub.key_events(),
-            audience: Arc::clone(env.pubsub.audience()),
-            cluster_version: env.cluster_version,
-            signals: signals.clone(),
-        });
-        self.phase = Phase::Running {
-            since_us: env.times.mono_us,
-            signals,
-            misses: 0,
-            missing_ticks: 0,
-        };
-    }
-
-    pub(super) fn passed(&mut self, passed: PassResult, now_us: u64, queue: &mut Queue) {
-        assert!(
-            matches!(self.phase, Phase::Running { .. }),
-            "{:?} has one pass at a time",
-            self.id
-        );
-        (self.executor, self.phase) = (passed.executor, Phase::Locking);
-        let ran = self.executor.count();
-        if self.executor.is_full || self.is_killed || self.has_run_for(RUNNING_US_MAX, now_us) {
-            self.cut(ran + passed.missed.len(), queue);
-        }
-        let (completed, others) = self.admitted.members.split_at_mut(ran);
-        completed.iter_mut().for_each(|member| member.needs.clear());
-        for (member, needs) in others.iter_mut().zip(passed.missed) {
-            member.add_needs(needs);
-        }
-        // The killed script's run may have been discarded, so it is refused explicitly.
-        if std::mem::take(&mut self.is_killed) {
-            self.kill_next();
-        }
-    }
-
     /// Handles the response to a `LockSlots` that was routed by `slot` and asked for all of `slots`. `None` means all of the
     /// shard.
     pub(super) fn held(
@@ -537,54 +452,11 @@ impl Batch {
         self.failure.get_or_insert(end);
     }
 
-    /// Handles SCRIPT KILL. Returns whether a script is killed.
-    pub(super) fn kill_script(&mut self, now_us: u64) -> bool {
-        let is_old = self.has_run_for(KILLED_FROM_US, now_us);
-        if !matches!(self.phase, Phase::Running { .. }) {
-            return is_old && self.kill_next();
-        }
-        self.is_killed = is_old && self.admitted.members.iter().any(|member| member.has_script);
-        if self.is_killed {
-            self.stop_pass();
-        }
-        self.is_killed
-    }
-
-    /// Between two passes, refuses the next transaction if it has a script. Returns whether it did.
-    fn kill_next(&mut self) -> bool {
-        let next = self.admitted.members.get(self.executor.count());
-        let has_script = next.is_some_and(|next| next.has_script);
-        if has_script {
-            self.refuse_next(KILLED);
-        }
-        has_script
-    }
-
-    fn stop_pass(&self) {
-        if let Phase::Running { signals, .. } = &self.phase {
-            signals.is_killed.store(true, Ordering::Relaxed);
-        }
-    }
-
     pub(super) fn tick(&mut self, env: &Environment<'_>, out: &mut Outbox) {
         if self.is_deciding() {
             return;
         }
-        // A script that missed a row runs on a guessed value, and may loop for ever on it. So the pass goes on only
-        // while it finds further misses.
-        if let Phase::Running {
-            signals,
-            misses,
-            missing_ticks,
-            ..
-        } = &mut self.phase
-            && let found @ 1.. = signals.misses.load(Ordering::Relaxed)
-        {
-            *missing_ticks += 1;
-            if std::mem::replace(misses, found) == found || *missing_ticks >= MISSING_TICKS_MAX {
-                self.stop_pass();
-            }
-        }
+        self.watch_pass();
         self.participants.tick(env.times.mono_us, out);
     }
 
