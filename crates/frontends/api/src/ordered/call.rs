@@ -60,11 +60,6 @@ impl Call {
     /// # Errors
     /// If it needs a newer version all the same.
     pub fn adapt(&mut self, cluster_version: u16) -> Result<(), Failed> {
-        if let Self::Write(OrderedWrite::CommitInOnePhase(call)) = self
-            && cluster_version < Feature::OnePhaseCommit.since()
-        {
-            *self = Self::Write(OrderedWrite::Prewrite(call.prewrite.clone()));
-        }
         let needed = Feature::TikvTransactions;
         if cluster_version >= needed.since() {
             return Ok(());
@@ -163,19 +158,6 @@ mod tests {
                 assert!(matches!(&call, Call::Write(write) if write.feature() == feature));
             }
         }
-    }
-
-    #[test]
-    fn an_older_cluster_commits_in_two_phases() {
-        let OrderedWrite::Prewrite(first_phase) = prewrite(Assertion::None) else {
-            unreachable!()
-        };
-        let at_once = Call::Write(OrderedWrite::CommitInOnePhase(first_phase.into()));
-        let (mut call, since) = (at_once.clone(), Feature::OnePhaseCommit.since());
-        call.adapt(since).unwrap();
-        assert_eq!(call, at_once);
-        call.adapt(since - 1).unwrap();
-        assert_eq!(call, Call::Write(prewrite(Assertion::None)));
     }
 
     #[test]
