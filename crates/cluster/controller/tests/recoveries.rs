@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use quorate_proto::{
     Answer, CommandError, ControlCommand, ControlQuery, Epoch, FirstState, LossRow, MemberRole,
-    ShardHeartbeat, ShardMember, Survivor, decode_losses,
+    PlacementCommand, ShardHeartbeat, ShardMember, Survivor, decode_losses,
 };
 use quorate_raft::{Index, ReplicaId, Term};
 use quorate_request::Span;
@@ -259,4 +259,75 @@ fn x_15_nothing_is_judged_before_every_store_can_have_told() {
         leader.pass(2, &[4, 5], &told);
         assert_eq!(goes_on(&leader.losses(&[4, 5]).unwrap()).0, 1);
     }
+}
+
+/// Shard 1 and shard 20, as a store has them that has missed their merge into shard 30.
+fn parts_on(own: u64, stores: &[u64]) -> Vec<(u64, Survivor)> {
+    let parts = [
+        shard(1, (0, 8192), stores, 2),
+        shard(20, (8192, 16384), stores, 2),
+    ];
+    parts.map(|part| (own, survivor_of(own, part))).into()
+}
+
+fn merged(stores: &[u64]) -> ShardHeartbeat {
+    shard(30, (0, 16384), stores, 3)
+}
+
+fn survivor_of(own: u64, of: ShardHeartbeat) -> Survivor {
+    Survivor {
+        shard: of.shard,
+        replica: ReplicaId(10 * of.shard.0 + own),
+        span: of.span,
+        epoch: of.epoch,
+        known: of.epoch,
+        members: of.members,
+        last_replica: ReplicaId(10 * of.shard.0 + 9),
+        ..survivor(own, &[own], 1, 20)
+    }
+}
+
+/// The shards that have lost their majority, each with the store on which it continues.
+fn continuing(losses: &[LossRow]) -> Vec<(u64, Option<u64>)> {
+    let store = |loss: &LossRow| loss.recovery.as_ref().map(|recovery| recovery.store.0);
+    losses.iter().map(|loss| (loss.shard.0, store(loss))).collect()
+}
+
+#[test]
+fn a_merged_shard_that_has_a_survivor_continues_in_place_of_its_parts() {
+    let (stores, lost) = ([1, 2, 4, 5, 6], [4, 5, 6]);
+    let mut survivors = parts_on(1, &stores);
+    survivors.push((2, survivor_of(2, merged(&stores))));
+    let mut leader = Leader::new();
+    leader.pass(12, &lost, &survivors);
+    assert_eq!(continuing(&leader.losses(&lost).unwrap()), [(30, Some(2))]);
+}
+
+/// Their data is older, but the merged shard would begin empty.
+#[test]
+fn the_parts_of_a_merged_shard_continue_if_nothing_else_is_left() {
+    let (stores, lost) = ([4, 1, 5], [4, 5]);
+    let mut leader = Leader::new();
+    leader.hear(4, &[merged(&stores)]);
+    let recorded = leader
+        .hosted
+        .apply(&ControlCommand::Place(PlacementCommand::Merge {
+            shard: ShardId(30),
+            span: Span::ALL_SLOTS,
+        }));
+    assert!(!matches!(recorded, Answer::Error(_)), "{recorded:?}");
+    leader.pass(12, &lost, &parts_on(1, &stores));
+    assert_eq!(
+        continuing(&leader.losses(&lost).unwrap()),
+        [(1, Some(1)), (20, Some(1))]
+    );
+}
+
+/// The config still has shard 1, of which no store has a replica.
+#[test]
+fn a_shard_that_a_merge_has_ended_is_not_lost() {
+    let mut leader = Leader::new();
+    leader.hear(1, &[merged(&[1, 2, 3])]);
+    leader.pass(12, &[4, 5], &[]);
+    assert_eq!(leader.losses(&[4, 5]).unwrap(), []);
 }

@@ -207,3 +207,48 @@ fn end_plan(host: &mut Host, plan: MergePlan, outcome: Outcome) {
         host.answer(write.waiter.retrying(write.request), outcome);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_model_common::Space;
+    use quorate_request::{KeySpace, Span};
+    use quorate_storage::StoreId;
+    use quorate_storage::engine::{Engine as _, ModelDisk, ModelEngine, WriteBatch};
+
+    use super::*;
+    use crate::model::garbage::{Garbage, data_in};
+
+    /// Checks the merge of two shards of raw keys, each of which has one value of the given size.
+    fn check_sizes(left_bytes: u64, right_bytes: u64) -> Result<ShardId, CommandError> {
+        let mut engine = ModelEngine::open(&ModelDisk::new()).unwrap();
+        let mut create = |id: u64, span: Span, bytes: u64| {
+            let members = vec![(ReplicaId(1), StoreId(1))];
+            let of = Descriptor::initial((ShardId(id), ReplicaId(1)), span, members, Space(1));
+            let first_row = data_in(of.spaces(), &of.span)
+                .into_iter()
+                .find_map(|range| match range {
+                    Garbage::Keys(_, (start, end)) if start < end => Some(start),
+                    _ => None,
+                });
+            let (key, value) = of.record();
+            let changes = vec![
+                (key, Some(value)),
+                (first_row.unwrap().into(), Some(vec![0_u8; bytes as usize].into())),
+            ];
+            engine.write(WriteBatch { changes }).unwrap();
+            of
+        };
+        let left = create(1, Span::from_keys(KeySpace::Raw, b"a", b"m"), left_bytes);
+        let right = create(2, Span::from_keys(KeySpace::Raw, b"m", b"z"), right_bytes);
+        let checked = check(&engine, &left, right.shard, false).unwrap();
+        checked.map(|side| side.shard)
+    }
+
+    #[test]
+    fn one_of_the_two_shards_must_be_small_enough_to_copy() {
+        let (small, large) = (MERGE_BYTES_MAX - 1_000, MERGE_BYTES_MAX + 1);
+        assert_eq!(check_sizes(small, large), Ok(ShardId(2)));
+        assert_eq!(check_sizes(large, small), Ok(ShardId(2)));
+        assert_eq!(check_sizes(large, large), Err(CommandError::TooLargeToMerge));
+    }
+}

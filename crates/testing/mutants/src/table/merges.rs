@@ -60,8 +60,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "merges",
         check: "no shard is frozen",
         file: "crates/cluster/store/src/store/merges.rs",
-        original: "if self.shards.version_of(merge.left.shard) > `merge.left.epoch.version`",
-        replacement: "u64::MAX - 1",
+        original: "`self.decide(times, at, MergeStep::Rollback(merge.merged));` } else if",
+        replacement: "",
     },
     Mutant {
         area: "merges",

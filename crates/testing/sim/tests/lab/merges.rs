@@ -4,7 +4,7 @@ use quorate_proto::ordered::OrderedWrite;
 use quorate_proto::{Answer, CommandError, Feature, KeySpace, Manage, MergeBody, PeerMessage};
 use quorate_sim::script::{MILLISECOND, MessageKind, Verdict};
 use quorate_sim::{Call, Retry, SECOND, Setup, Violation, World};
-use quorate_storage::ShardId;
+use quorate_storage::{ShardId, StoreId};
 use quorate_store::ClientOutcome;
 
 use super::key_spaces;
@@ -362,6 +362,46 @@ fn a_hundred_emptied_regions_become_one(seed: u64) -> Result<(), Violation> {
     close(world)
 }
 
+/// The lost replicas will never be ready, and no majority is left that could roll the merge back.
+fn a_forced_recovery_thaws_frozen_shards(seed: u64) -> Result<(), Violation> {
+    let mut world = ready(Setup::new(5).shards(2).replicas(3).seed(seed))?;
+    let (survivor, lost) = (2, [3, 4]);
+    for shard in [1, 2] {
+        world.await_leader(shard)?;
+        let held = world.holders(shard);
+        let holds = |node: &usize| held.contains(&StoreId(*node as u64 + 1));
+        let add: Vec<usize> = (2..5).filter(|node| !holds(node)).collect();
+        let remove: Vec<usize> = (0..2).filter(holds).collect();
+        change(&mut world, shard, &add, &remove)?;
+        world.await_held_by(shard, &[2, 3, 4], PATIENCE_US)?;
+    }
+    append_to_all(&mut world, "a")?;
+    world.filter(|passing| match passing.message {
+        PeerMessage::Merge(message) if matches!(message.body, MergeBody::Ready { .. }) => Verdict::Drop,
+        _ => Verdict::Pass,
+    });
+    begin_merge(&mut world, 1, 2)?;
+    let are_frozen = |world: &World| STEPS[0](world, survivor) && STEPS[1](world, survivor);
+    world.wait_until("both shards are frozen", PATIENCE_US, are_frozen)?;
+    for node in lost {
+        world.crash(node);
+        world.lose(node);
+    }
+
+    let are_known = |world: &World| matches!(world.losses(&lost), Some(Ok(losses)) if losses.len() == 2);
+    world.wait_until("the losses are known", 2 * PATIENCE_US, are_known)?;
+    let losses = world.losses(&lost).and_then(Result::ok).unwrap_or_default();
+    for shard in [1, 2] {
+        world.give_up(shard, survivor);
+    }
+    let operator = world.client("operator");
+    let recoveries = losses.into_iter().filter_map(|loss| loss.recovery).collect();
+    assert!(world.recover(operator, &lost, recoveries)?.is_done());
+    world.wait_until("no shard is frozen", PATIENCE_US, |world| !is_any_frozen(world))?;
+    append_to_all(&mut world, "b")?;
+    assert_all_are(&mut world, "ab")
+}
+
 /// Lists the scenes for the mutants' search, and makes a test of each.
 macro_rules! scenes {
     ($($(#[$mark:meta])* $scene:ident,)+) => {
@@ -394,6 +434,7 @@ scenes! {
     a_write_that_is_repeated_after_a_merge_gets_its_first_answer,
     a_merge_is_rolled_back_if_one_replica_is_not_ready,
     a_store_that_has_missed_the_decision_ends_its_replicas,
+    a_forced_recovery_thaws_frozen_shards,
     a_border_that_an_operator_has_asked_for_is_not_removed_automatically,
     #[ignore = "long"]
     a_hundred_emptied_regions_become_one,
