@@ -223,8 +223,8 @@ pub enum Refusal {
     /// The request was not sent, because it depends on an earlier write that is not known to be applied (Q1).
     #[error("an earlier write of the pipeline has failed")]
     EarlierFailed,
-    /// The script needs keys of other slots. The coordinator can run it (Q3).
-    #[error("the script needs keys of other slots")]
+    /// The request needs more than its shard has: keys, a database or stored code. The coordinator can run it (Q3).
+    #[error("the request needs data of another shard")]
     LeavesSlot,
     /// Too many requests under way.
     #[error("too many requests under way")]

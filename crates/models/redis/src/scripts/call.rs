@@ -33,7 +33,7 @@ const MODES: [(ScriptMode, &str); 4] = [
 /// A call of a script or function, with its arguments.
 #[derive(Clone, Copy, Debug)]
 pub struct ScriptCall<'a> {
-    /// Who has sent the call. This crate passes it on without interpreting it.
+    /// Who has sent the call. This crate interprets only [`ScriptCall::EXPECTS_STORED_CODE`] in it.
     pub caller: &'a Bytes,
     /// The source, if the sending node has it. Only with databases 1 to 15 can the shard look a missing
     /// source up.
@@ -51,6 +51,16 @@ pub struct ScriptCall<'a> {
 }
 
 impl<'a> ScriptCall<'a> {
+    /// A flag in the first byte of `caller`: the node has not looked for the code, because it takes the selected database to
+    /// be in the shard that stores it.
+    pub const EXPECTS_STORED_CODE: u8 = 8;
+
+    /// Whether the call has no source although its code may exist.
+    pub(super) fn expects_stored_code(&self) -> bool {
+        let flags = self.caller.first().copied().unwrap_or(0);
+        self.source.is_none() && flags & Self::EXPECTS_STORED_CODE != 0
+    }
+
     /// Decodes a call from a command; `None` for any other command.
     #[must_use]
     pub fn of(command: &'a [Bytes]) -> Option<Self> {

@@ -125,4 +125,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         original: ".filter(|_| `home != DATABASES_SLOT`)?;",
         replacement: "false",
     },
+    Mutant {
+        area: "databases",
+        name: "moved-database-forgets-scripts",
+        breaks: "I7: an EVALSHA that follows the split is told that its script is unknown",
+        suite: "batches",
+        check: "a command has the reply that the scene expects",
+        file: "crates/models/redis/src/scripts/execution.rs",
+        original: "&& `call.expects_stored_code()` &&",
+        replacement: "false",
+    },
 ];

@@ -16,6 +16,7 @@ scenes! {
     clients_of_a_moving_database_see_no_error
     a_move_survives_a_fault_at_each_step
     a_snapshot_has_the_copy
+    a_stored_script_stays_known_while_its_database_moves
 }
 
 /// The shard of slot 0, which has the databases at first.
@@ -351,5 +352,39 @@ fn a_snapshot_has_the_copy(seed: u64) -> Played {
     stage.world.await_equal(shard, 20 * SECOND)?;
     stage.world.transfer_leader(shard, COORDINATOR)?;
     stage.check(A, "select 1; llen l", "49")?;
+    stage.end()
+}
+
+/// Calls are sent so often that some were meant for the shard of slot 0, and reach the new one. Once any database has a
+/// dedicated shard, the node keeps such a call and sends it to the coordinator.
+fn a_stored_script_stays_known_while_its_database_moves(seed: u64) -> Played {
+    let mut stage = stage(Setup::new(3), seed)?;
+    let digest = stage.ask(A, "script load return~redis.call('incr','calls')")?;
+    for database in [1, 2] {
+        let commands = format!("select {database}; multi; incr before; evalsha {digest} 0; exec");
+        let slow = stage.slow_commits(HOME, 8);
+        stage.begin_move(database)?;
+        let mut sent = Vec::new();
+        while shard_of(&stage.world, database).is_none() {
+            sent.push(stage.send(sent.len() % 3, &commands));
+            stage.world.run_for(6 * MILLISECOND)?;
+            assert!(sent.len() < 500, "the move ends under calls");
+        }
+        stage.world.unfilter(slow);
+        stage.end_move(database)?;
+        let mut ran = 0;
+        for sent in sent {
+            let reply = stage.reply(sent)?;
+            if database == 2 || !reply.starts_with("NOTAPPLIED") {
+                // Both counters have the same value.
+                let count = String::from_iter(reply.chars().skip(1).take_while(char::is_ascii_digit));
+                expect(&reply, &format!("[{count} {count}]"))?;
+                ran += 1;
+            }
+        }
+        stage.check(A, &commands, &format!("[{0} {0}]", ran + 1))?;
+        let unknown = stage.ask(A, &format!("select {database}; evalsha {:040} 0", 0))?;
+        expect(&unknown, "NOSCRIPT…")?;
+    }
     stage.end()
 }

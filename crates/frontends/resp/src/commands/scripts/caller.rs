@@ -24,7 +24,8 @@ use crate::wire::Args;
 
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 
-/// The flags in the first byte of an encoded caller. With `TRACKS`, the client's id precedes the user's name.
+/// The flags in the first byte of an encoded caller, besides [`ScriptCall::EXPECTS_STORED_CODE`]. With `TRACKS`, the
+/// client's id precedes the user's name.
 const IS_SINGLE: u8 = 1;
 const TRACKS: u8 = 2;
 const MAY_CROSS: u8 = 4;
@@ -45,8 +46,16 @@ pub struct Caller {
 }
 
 impl Caller {
-    pub(crate) fn encode(numbering: Numbering, may_cross: bool, tracker: Option<u64>, user: &[u8]) -> Bytes {
-        let flags = u8::from(numbering == Numbering::SINGLE) * IS_SINGLE + u8::from(may_cross) * MAY_CROSS;
+    pub(crate) fn encode(
+        numbering: Numbering,
+        may_cross: bool,
+        expects_stored_code: bool,
+        tracker: Option<u64>,
+        user: &[u8],
+    ) -> Bytes {
+        let flags = u8::from(numbering == Numbering::SINGLE) * IS_SINGLE
+            + u8::from(may_cross) * MAY_CROSS
+            + u8::from(expects_stored_code) * ScriptCall::EXPECTS_STORED_CODE;
         match tracker {
             Some(client) => [&[flags | TRACKS][..], &client.to_le_bytes(), user]
                 .concat()

@@ -216,8 +216,12 @@ impl ClientSession {
             0 => self.allows_cross_shard(ctx),
             _ => self.reaches_dedicated_shards(ctx) && !spec.name.ends_with("_ro"),
         };
+        let expects_stored_code = source.is_none()
+            && self.is_in_script_shard(ctx.node)
+            && ctx.node.knows(Feature::MovableDatabases);
+        let (numbering, user) = (self.routing.numbering, self.user_name());
         let call = ScriptCall {
-            caller: &Caller::encode(self.routing.numbering, may_cross, tracker, self.user_name()),
+            caller: &Caller::encode(numbering, may_cross, expects_stored_code, tracker, user),
             source: source.as_ref(),
             mode: if spec.name.ends_with("_ro") {
                 ScriptMode::Read
