@@ -292,7 +292,7 @@ fn every_key_is_watched_awaited_and_published(seed: u64) -> Played {
     stage.world.set_key_events(A, KeyEvents::parse(b"El").unwrap());
     let topic = Topic {
         kind: TopicKind::Pattern,
-        name: "*rpush".into(),
+        name: "__keyevent@0__:*".into(),
     };
     stage.world.subscribe(COORDINATOR, topic, 1);
     stage.world.confirm(COORDINATOR);
