@@ -1,4 +1,6 @@
 //! The rows that a cross-shard batch has fetched from its shards, and the needs that are still open.
+//!
+//! Codes such as C18 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
