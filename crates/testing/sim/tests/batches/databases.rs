@@ -278,9 +278,8 @@ fn clients_of_a_moving_database_see_no_error(seed: u64) -> Played {
     }
     stage.check(A, "select 2; dbsize", "0")?;
     stage.check(A, "select 1; dbsize", &(14 + sent.len()).to_string())?;
-    // Cluster mode has no coordinator, so the old shard has to answer this retry.
-    let leader = stage.world.await_leader(HOME)?;
-    stage.check(leader, &format!("select 2; quorate mode cluster; {once}"), "1")?;
+    // The write has run in one shard, and its retry needs two.
+    stage.check(A, &format!("select 2; {once}"), "1")?;
     stage.check(A, "select 1; rpush jobs one", "1")?;
     expect(&stage.reply(blocked)?, "[jobs one]")?;
     stage.end()
