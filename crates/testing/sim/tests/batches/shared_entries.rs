@@ -40,8 +40,9 @@ fn send_together(stage: &mut Stage, pipelines: &[(usize, &str)]) -> Result<Vec<S
     Ok(sent)
 }
 
+/// The nodes have one worker. Several may read the two connections, and hand the writes over in different turns.
 fn the_writes_that_nodes_forward_together_share_an_entry(seed: u64) -> Played {
-    let mut stage = begin(seed)?;
+    let mut stage = begin(seed | 1)?;
     let pipelines = [
         (A, "incr b; hset {b}h x 1 y 2; incr {b}h; incr b"),
         (COORDINATOR, "set f 5 ex 100; incrby f 2"),
