@@ -87,6 +87,9 @@ fn run(written: u64, value_bytes: usize, retention: u64, segment: u64) {
             &retention.to_string(),
             "--log-segment-bytes",
             &segment.to_string(),
+            // The bounds and counts below are those of the first shards, and the load may last long enough to split them.
+            "--split-by-load",
+            "off",
         ],
     );
     let (first, count) = (100, written.div_ceil(value_bytes as u64));

@@ -45,7 +45,8 @@ fn check(load: Load, cluster: &Cluster) {
 }
 
 /// Waits until the controller reports that all shards, including its own, have voters on these stores, and that each
-/// store leads its share. The load of the shards counts more than their number.
+/// store leads its share. The load of the shards counts more than their number, and is shared out by workers, so the
+/// nodes must have equally many.
 fn wait_held(cluster: &Cluster, via: usize, stores: &[u64]) {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -78,7 +79,7 @@ fn a_node_alone_is_a_cluster_which_grows_to_three_by_itself_under_load() {
     let first = cluster.nodes[0].addr();
     let load = Load::start(std::slice::from_ref(&first), 8, 0);
     load.wait_progress(5, PATIENCE);
-    cluster.add(&["--join", &first]);
+    cluster.add(&["--join", &first, "--workers", "1"]);
     cluster.wait_ready();
     // The first node joins again although the others are not running.
     cluster.add(&["--join", &format!("127.0.0.1:1,{}", cluster.nodes[1].addr())]);
@@ -112,7 +113,7 @@ fn a_cluster_grows_and_shrinks_without_an_error_at_the_client() {
     let load = Load::start(std::slice::from_ref(&first), 16, 0);
     load.wait_progress(5, PATIENCE);
     for _ in 0..2 {
-        cluster.add(&["--join", &first]);
+        cluster.add(&["--join", &first, "--workers", "1"]);
         cluster.wait_ready();
     }
     wait_held(&cluster, 0, &[1, 2, 3]);

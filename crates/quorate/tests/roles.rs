@@ -1,6 +1,5 @@
 //! Nodes with only the controller role or only the store role, on real sockets and disks.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -25,11 +24,10 @@ fn wait_held(cluster: &Cluster, controllers: &[u64], stores: &[u64]) {
             let wanted = if row["shard"] == 0 { controllers } else { stores };
             row["stores"] == json!(wanted) && row["learners"] == json!([]) && row["joint"] == json!([])
         };
-        let slots: BTreeSet<_> = rows.iter().filter_map(|row| row["first-slot"].as_u64()).collect();
-        if slots.len() == usize::from(crate::support::SHARDS)
-            && rows.len() == slots.len() + 1
-            && rows.iter().all(is_held)
-        {
+        // The load may have split shards, so what counts is that every slot is listed.
+        let width = |row: &Value| Some(row["last-slot"].as_u64()? + 1 - row["first-slot"].as_u64()?);
+        let slots: Vec<u64> = rows.iter().filter_map(width).collect();
+        if slots.iter().sum::<u64>() == 16384 && rows.len() == slots.len() + 1 && rows.iter().all(is_held) {
             return;
         }
         assert!(Instant::now() < deadline, "{rows:#?}");
