@@ -100,7 +100,8 @@ fn rounds(machine: &Controller, what: &str, later_us: u64, silent: u64) {
         machine.orders(
             now,
             StoreId(STORES),
-            &quorate_store::StoreOptions::default(),
+            Some(policy),
+            quorate_store::StoreOptions::default().split_bytes,
             &mut counters,
         );
         took += began.elapsed();

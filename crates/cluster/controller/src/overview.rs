@@ -216,7 +216,7 @@ impl Overview {
             self.trends.note_running(now_us, running);
         }
         self.journal.set_blocked(findings.blocked, counters);
-        let has_load = self.trends.has_load() && cluster.options.schedule.is_some();
+        let has_load = self.trends.has_load() && cluster.schedule.is_some();
         self.idle_inputs = inputs.filter(|_| self.operators.is_idle(now_us) && !has_load);
         self.idle_until_us = if cluster.has_usage {
             now_us + policy.load_window_us

@@ -16,8 +16,8 @@ use quorate_proto::{
 use quorate_request::Address;
 use quorate_storage::engine::Pair;
 use quorate_storage::{ShardId, StoreId};
-use quorate_store::rsm::{Leadership, Response, RowChanges, StateMachine};
-use quorate_store::{Counters, StoreOptions};
+use quorate_store::Counters;
+use quorate_store::rsm::{Leadership, Policy, Response, RowChanges, StateMachine};
 
 use crate::history::History;
 use crate::overview::Overview;
@@ -344,20 +344,22 @@ impl StateMachine for Controller {
         &mut self,
         leadership: Leadership,
         store: StoreId,
-        options: &StoreOptions,
+        schedule: Option<Policy>,
+        split_bytes: u64,
         counters: &mut Counters,
     ) -> Vec<Order> {
         let Some(mut overview) = self.overview.take_if(|overview| overview.is_of(leadership)) else {
             return Vec::new();
         };
         if let Some(first) = self.first.as_ref()
-            && overview.is_round_due(leadership.now_us, options.schedule.unwrap_or_default().round_us)
+            && overview.is_round_due(leadership.now_us, schedule.unwrap_or_default().round_us)
         {
             let cluster = Cluster {
                 config: self.history.newest(),
                 replicas: usize::from(first.replicas),
                 stores: self.store_infos(first),
-                options,
+                schedule,
+                split_bytes,
                 has_usage: self.version() >= Feature::UsageReports.since(),
             };
             overview.schedule(leadership.now_us, &cluster, counters);

@@ -35,9 +35,13 @@ fn told(hosted: &mut Hosted, seconds: u64, store: u64, shards: Vec<ShardHeartbea
 
 fn ordered(hosted: &mut Hosted, leadership: Leadership, store: u64) -> Vec<Order> {
     let options = StoreOptions::default();
-    hosted
-        .machine
-        .orders(leadership, StoreId(store), &options, &mut Counters::default())
+    hosted.machine.orders(
+        leadership,
+        StoreId(store),
+        options.schedule,
+        options.split_bytes,
+        &mut Counters::default(),
+    )
 }
 
 const ALL: [u64; 3] = [1, 2, 5];

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use quorate_proto::{Config, MemberRole, ShardHeartbeat, StoreState};
 use quorate_storage::StoreId;
-use quorate_store::StoreOptions;
+use quorate_store::rsm::Policy;
 
 use super::figures::{RoundTrips, ShardFigures, StoreFigures};
 use super::view::{ClusterView, Condition, MemberView, ShardView, StoreView};
@@ -32,8 +32,10 @@ pub struct Cluster<'a> {
     pub replicas: usize,
     /// All stores that were not removed.
     pub stores: BTreeMap<StoreId, StoreInfo>,
-    /// The settings of the store that leads the controller.
-    pub options: &'a StoreOptions,
+    /// The settings of the schedulers; `None` if they are off.
+    pub schedule: Option<Policy>,
+    /// The size above which leaders split their shards.
+    pub split_bytes: u64,
     /// Whether the cluster's version lets heartbeats report usage, and the controller order splits and merges.
     pub has_usage: bool,
 }
@@ -63,7 +65,7 @@ impl SchedulerInputs {
 }
 
 fn store_views(now_us: u64, cluster: &Cluster<'_>, liveness: &Liveness) -> BTreeMap<StoreId, StoreView> {
-    let replace_after_us = cluster.options.schedule.unwrap_or_default().replace_after_us;
+    let replace_after_us = cluster.schedule.unwrap_or_default().replace_after_us;
     let condition = |store: StoreId, info: &StoreInfo| {
         let with_space = liveness.last(store).filter(|last| !last.is_full);
         match liveness.state(now_us, store) {
@@ -102,9 +104,9 @@ pub fn seen(now_us: u64, cluster: &Cluster<'_>, map: &ShardMap, liveness: &Liven
         replicas: cluster.replicas,
         stores: store_views(now_us, cluster, liveness),
         shards: shards.collect::<BTreeMap<_, _>>(),
-        is_automatic: cluster.options.schedule.is_some(),
-        policy: cluster.options.schedule.unwrap_or_default(),
-        split_bytes: cluster.options.split_bytes,
+        is_automatic: cluster.schedule.is_some(),
+        policy: cluster.schedule.unwrap_or_default(),
+        split_bytes: cluster.split_bytes,
         is_busy: false,
         round_trips_us: RoundTrips::new(),
         merge_requests: BTreeSet::new(),

@@ -264,7 +264,8 @@ impl Model {
                 .keys()
                 .map(|store| (StoreId(*store), info.clone()))
                 .collect(),
-            options: &self.options,
+            schedule: self.options.schedule,
+            split_bytes: self.options.split_bytes,
             has_usage: self.has_usage,
         };
         self.overview

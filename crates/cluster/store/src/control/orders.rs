@@ -30,8 +30,9 @@ impl Control {
         leadership: Leadership,
         store: StoreId,
     ) -> Vec<Order> {
+        let (schedule, split_bytes) = (host.options.schedule, host.options.split_bytes);
         self.machine
-            .orders(leadership, store, &host.options, &mut host.counters)
+            .orders(leadership, store, schedule, split_bytes, &mut host.counters)
     }
 
     /// On the controller's leader: proposes commands that record in the log what heartbeats have reported. Proposes a

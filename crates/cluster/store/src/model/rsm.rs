@@ -20,7 +20,6 @@ use quorate_storage::engine::{EngineError, Pair, View};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::counters::Counters;
-use crate::io::StoreOptions;
 
 /// The shard that hosts the controller.
 pub const CONTROLLER: ShardId = ShardId(0);
@@ -147,7 +146,8 @@ pub trait StateMachine: Send {
         &mut self,
         leadership: Leadership,
         store: StoreId,
-        options: &StoreOptions,
+        schedule: Option<Policy>,
+        split_bytes: u64,
         counters: &mut Counters,
     ) -> Vec<Order>;
 

@@ -12,7 +12,7 @@ use quorate_storage::engine::Engine as _;
 use quorate_storage::engine::{Durability, ModelDisk, ModelEngine, Pair};
 use quorate_storage::log::{LogOp, Recovered, RecoveredShard};
 use quorate_storage::{ClusterId, Identity, Incarnation, ShardId, StoreId};
-use quorate_store::rsm::{Leadership, Response, RowChanges, StateMachine};
+use quorate_store::rsm::{Leadership, Policy, Response, RowChanges, StateMachine};
 use quorate_store::{
     Bootstrap, ClientOutcome, ClientRequest, Counters, FIRST, Input, ReadFrom, RequestId, RouteMode, Store,
     StoreOptions, Target, Times, kv,
@@ -52,7 +52,14 @@ impl StateMachine for Versions {
     fn take_heartbeat(&mut self, _: Leadership, _: &Heartbeat) -> Option<u64> {
         None
     }
-    fn orders(&mut self, _: Leadership, _: StoreId, _: &StoreOptions, _: &mut Counters) -> Vec<Order> {
+    fn orders(
+        &mut self,
+        _: Leadership,
+        _: StoreId,
+        _: Option<Policy>,
+        _: u64,
+        _: &mut Counters,
+    ) -> Vec<Order> {
         Vec::new()
     }
     fn commands_due(&self, _: Leadership) -> Vec<ControlCommand> {
