@@ -310,15 +310,16 @@ impl Router {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_proto::{Epoch, Membership};
-    use quorate_raft::Term;
+    use crate::records::descriptor::members_only;
+    use quorate_proto::Epoch;
+    use quorate_raft::{ReplicaId, Term};
 
     fn told(shard: u64, version: u64, (start, end): (u16, u16)) -> ShardInfo {
         ShardInfo {
             shard: ShardId(shard),
             span: Span::from_slots(start..end),
             epoch: Epoch { conf_ver: 1, version },
-            membership: Membership::default(),
+            membership: members_only(vec![(ReplicaId(1), StoreId(1))]),
             leader: None,
             term: Term(1),
             session_ms: 0,
@@ -361,5 +362,21 @@ mod tests {
         let places = [10, 40].map(|slot| router.place_of(Target::Slot(slot)));
         let elsewhere = Some(Place::Elsewhere(ShardId(7)));
         assert_eq!(places, [Some(Place::Here(0)), elsewhere]);
+    }
+
+    /// Shard 9 has the first address of the replica here, and of the reported shard 7.
+    #[test]
+    fn a_merged_shard_replaces_its_parts_but_an_older_report_replaces_nothing() {
+        let mut router = router();
+        router.take_reports([told(7, 2, (50, 100)), told(8, 1, (0, 100))]);
+        assert_eq!((router.replaced().count(), router.ended(ShardId(7))), (0, None));
+        router.take_reports([told(9, 3, (0, 100))]);
+        let replaced: Vec<_> = router.replaced().map(|(at, new)| (at, new.shard)).collect();
+        assert_eq!(
+            (replaced, router.ended(ShardId(7))),
+            (vec![(0, ShardId(9))], Some(2))
+        );
+        router.take_reports([told(7, 2, (50, 100))]);
+        assert!(router.reported(ShardId(7)).is_none());
     }
 }
