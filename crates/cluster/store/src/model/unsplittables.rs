@@ -7,12 +7,19 @@
 use quorate_model_common::{Space, Txn};
 use quorate_model_redis::DATABASES_SLOT;
 use quorate_model_redis::dedicated::{self, MoveState, staging};
-pub(crate) use quorate_model_redis::dedicated::{FIRST_STAGING_SPACE, allocated_space};
 use quorate_proto::{CommandError, ForwardBody, Op, Query, Unsplittable, UnsplittableSet};
 use quorate_request::{Address, Span};
 use quorate_storage::engine::{EngineError, View, WriteBatch};
 
 use crate::records::descriptor::Descriptor;
+
+/// The spaces from this one on hold the copies of moving databases, and are never allocated.
+pub(crate) const FIRST_STAGING_SPACE: Space = dedicated::FIRST_STAGING_SPACE;
+
+/// The allocated space that must not be given out again while `space` has rows.
+pub(crate) fn allocated_space(space: Space) -> Space {
+    dedicated::allocated_space(space)
+}
 
 /// The unsplittable key space that a request belongs to, if any. The request is routed there once it has a dedicated
 /// shard.
