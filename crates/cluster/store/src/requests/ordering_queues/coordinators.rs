@@ -9,8 +9,8 @@
 //!
 //! Codes such as C20 name rules in `docs/internals/rules.md`.
 
-use quorate_model_redis::slot_of;
 use quorate_proto::{ForwardBody, Op, Query, Work};
+use quorate_request::slot_of;
 
 use super::{OrderingQueue, OrderingQueues};
 use crate::host::Host;
