@@ -1,87 +1,16 @@
-//! Random merges of shards, and faults that wait for one of their steps. A merge takes a few ticks, so faults at random
-//! times would rarely hit it.
+//! Random merges of shards, with faults at their steps.
 
-use quorate_proto::{Commands, Manage, MergeBody, MergeStep, Op, PeerMessage};
-use quorate_raft::{Entry, Payload};
+use quorate_proto::Manage;
 use quorate_request::Span;
-use quorate_storage::log::LogOp;
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::SLOTS;
 
 use super::Faults;
+use super::merge_steps::{MergeTrigger, Moment};
 use crate::cluster::{Cluster, Event, FaultStep, Step, Turn};
 use crate::operators::Operators;
 use crate::oracle::Ranges;
 use crate::plan::Fault;
-use crate::rng::Rng;
-
-/// How often the operator asks again after a scheduled merge.
-pub(super) const REPEATS: u64 = 4;
-
-/// Something that a node does in a merge.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Moment {
-    LogsFreeze,
-    AppliesFreeze,
-    IsReady,
-    LogsCommit,
-    AppliesCommit,
-    ErasesLog,
-}
-
-/// Acts when a moment comes for the nth time.
-#[derive(Debug)]
-pub(super) struct MergeTrigger {
-    moment: Moment,
-    left: u64,
-    /// Whether it hits the node, or else makes the clients send a burst.
-    strikes: bool,
-    rng: Rng,
-}
-
-fn step_of(entry: &Entry) -> Option<MergeStep> {
-    let Payload::Normal(data) = &entry.payload else {
-        return None;
-    };
-    match Commands::decode(data).next()?.ok()?.op {
-        Op::Merge(step) => Some(step),
-        _ => None,
-    }
-}
-
-impl Moment {
-    const ALL: [Self; 6] = [
-        Self::LogsFreeze,
-        Self::AppliesFreeze,
-        Self::IsReady,
-        Self::LogsCommit,
-        Self::AppliesCommit,
-        Self::ErasesLog,
-    ];
-
-    fn is_in(self, turn: &Turn) -> bool {
-        let appended = turn.log.iter().flat_map(|op| match op {
-            LogOp::Append { entries, .. } => &entries[..],
-            _ => &[],
-        });
-        let (mut logged, mut applied) = (
-            appended.filter_map(step_of),
-            turn.applied.iter().filter_map(|(_, entry)| step_of(entry)),
-        );
-        let is_freeze = |step| matches!(step, MergeStep::Freeze(_));
-        let is_commit = |step| matches!(step, MergeStep::Commit(_));
-        match self {
-            Self::LogsFreeze => logged.any(is_freeze),
-            Self::AppliesFreeze => applied.any(is_freeze),
-            Self::IsReady => turn.sends.iter().any(|(_, message)| {
-                matches!(message, PeerMessage::Merge(message) if matches!(message.body, MergeBody::Ready { .. }))
-            }),
-            Self::LogsCommit => logged.any(is_commit),
-            Self::AppliesCommit => applied.any(is_commit),
-            Self::ErasesLog => turn.log.iter().any(|op| matches!(op, LogOp::Tombstone { .. })),
-        }
-    }
-}
 
 impl Faults {
     /// Asks for a merge now, and `left` more times. Most requests are refused while other faults last.

@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | `triggers` | faults that wait for a certain state of the cluster |
 //! | `batches` | faults that wait for a step of a cross-shard batch |
-//! | `merges` | merges of shards, and faults that wait for their steps |
+//! | `merges`, `merge_steps` | merges of shards, and faults that wait for their steps |
 //! | `steps` | faults with several steps |
 //! | `damage` | flipped bits in the log, and lost logs or engines |
 //! | `shards`, `placement` | administrative operations that are scheduled like faults: moves, splits, groups and stores |
@@ -14,6 +14,7 @@
 
 mod batches;
 mod damage;
+mod merge_steps;
 mod merges;
 mod placement;
 mod shards;
@@ -31,10 +32,12 @@ use crate::rng::Rng;
 use crate::workload::Workload;
 
 use batches::BatchTrigger;
-use merges::MergeTrigger;
+use merge_steps::MergeTrigger;
 use triggers::Triggers;
 
 const DAY_MS: u64 = 24 * 3_600_000;
+/// How often the operator asks again after a scheduled merge.
+const MERGE_REPEATS: u64 = 4;
 
 pub(crate) struct Faults {
     /// The random stream of the fault that is being injected.
@@ -177,7 +180,7 @@ impl Faults {
             match strike.fault {
                 Fault::Members => self.change_members(cluster, operators),
                 Fault::Split => self.split(cluster, operators, &oracles.ranges),
-                Fault::Merge => self.merge_repeatedly(cluster, operators, &oracles.ranges, merges::REPEATS),
+                Fault::Merge => self.merge_repeatedly(cluster, operators, &oracles.ranges, MERGE_REPEATS),
                 Fault::MoveDatabase => self.move_database(cluster, operators),
                 Fault::Place => self.place(cluster, operators, config),
                 Fault::Drain => self.drain(cluster, operators),
