@@ -20,7 +20,9 @@ fn peer_round_trip(message: &PeerMessage) {
 fn commands_of_every_kind() {
     let mut g = Gen::new(1);
     for kind in (0..OPS).cycle().take((OPS * ROUNDS) as usize) {
-        let command = g.command(kind);
+        let mut command = g.command(kind);
+        // Only the first version lacks the wall clock, and a split at an unsplittable key space needs a later one.
+        command.behind_ms = command.op.feature().map(|_| 0);
         assert_eq!(Command::decode(&command.encode_to_bytes()), Ok(command));
     }
 }
@@ -325,6 +327,15 @@ fn commands_of_a_restore_have_a_version_of_their_own() {
 }
 
 #[test]
+fn a_step_of_a_database_s_move_needs_version_16() {
+    let mut command = Command::new(5, None, Op::MoveDatabase { database: 3, rows: 9 });
+    command.behind_ms = Some(0);
+    let bytes = command.encode_to_bytes();
+    assert_eq!((bytes[0], &bytes[11..]), (16, &[222, 3, 9][..]));
+    assert_eq!(Command::decode(&bytes).unwrap(), command);
+}
+
+#[test]
 fn conversions_need_version_11() {
     let (key, next) = (Bytes::from_static(b"k"), Some(Bytes::from_static(b"d")));
     for (op, end) in [
@@ -333,7 +344,6 @@ fn conversions_need_version_11() {
             &[100, 2, 1, 1, b'd'][..],
         ),
         (Op::CountKeys, &[104]),
-        (Op::MoveDatabase { database: 3, rows: 9 }, &[222, 3, 9]),
         (Op::Convert { database: 3, key }, &[101, 3, 1, b'k']),
     ] {
         let mut command = Command::new(5, None, op);
