@@ -10,7 +10,6 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::support::tokens::slot_of_shard;
 use crate::support::{Cluster, SHARDS, ask};
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -115,8 +114,9 @@ impl Script {
 fn make_leader(cluster: &Cluster) {
     let mut operator = cluster.client(0);
     let deadline = Instant::now() + PATIENCE;
+    // The application's load may split the first shards. Each keeps its id with its first slot.
     for shard in (0..SHARDS).rev() {
-        while cluster.wait_leader_of(slot_of_shard(shard)) != VICTIM {
+        while cluster.wait_leader_of(16384 / SHARDS * shard) != VICTIM {
             // It is refused while the victim is catching up.
             let said = ask(
                 &mut operator,
