@@ -18,7 +18,7 @@
 //! | `fast_path` | serves requests that have nothing to wait for, without routing them |
 //! | `follower_reads` | serves reads as a follower |
 //! | `read_queue` | serves confirmed reads, long and cold ones by jobs |
-//! | `one_phase` | commits transactions on ordered keys in one phase |
+//! | `one_phase`, `marks` | commit transactions on ordered keys in one phase |
 //! | `oracle` | fetches and offers transaction timestamps |
 //! | `parts` | the components that serving a read borrows from the store |
 //! | `rounds` | takes the requests that a sequencer releases, and has the driver run scripts |
@@ -49,6 +49,7 @@ mod jobs;
 mod leader_requests;
 mod limited_reads;
 mod log_gc;
+mod marks;
 mod may_stop;
 mod merges;
 mod one_phase;
@@ -107,7 +108,7 @@ use crate::store::apply_queue::ApplyQueue;
 use crate::store::follower_reads::FollowerReads;
 use crate::store::hibernation::Hibernation;
 use crate::store::in_doubt::InDoubt;
-use crate::store::one_phase::OnePhaseCommits;
+use crate::store::marks::OnePhaseCommits;
 use crate::store::parts::Parts;
 use crate::store::read_queue::ReadQueue;
 use crate::store::worker_sync::WorkerSync;

@@ -15,156 +15,20 @@
 //! Codes such as D4 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Bound;
 
-use bytes::Bytes;
-use quorate_proto::ordered::{KeyRange, OnePhase, OrderedWrite};
+use quorate_proto::ordered::KeyRange;
 use quorate_proto::{Answer, ForwardBody, Op, Query};
-use quorate_raft::{Index, Term};
+use quorate_raft::Index;
 use quorate_storage::ShardId;
 
 use super::Store;
+use super::marks::{Commits, Queued, Wait, commit_of};
 use crate::api::{ClientOutcome, ClientRequest, RequestId, Requester, Target};
 use crate::error::StoreError;
-use crate::host::Host;
 use crate::model::rsm::CONTROLLER;
 use crate::pending::waiters::{PendingRead, QueuedWrite};
 use crate::pending::waiting::{Interruption, Waiting};
-use crate::replica::Replica;
 use crate::time::Times;
-
-/// The one-phase commits of this worker's leaders, from their arrival until the first tick after they are applied.
-#[derive(Default)]
-pub(super) struct OnePhaseCommits {
-    shards: BTreeMap<ShardId, Commits>,
-    /// The requests for timestamps that are under way.
-    asked: BTreeMap<RequestId, ShardId>,
-    requests_sent: u64,
-}
-
-struct Commits {
-    /// The term in which the keys were marked.
-    term: Term,
-    marks: BTreeMap<Bytes, Mark>,
-    /// The commits that are not proposed yet, and the requests that wait for them, in the order of arrival.
-    queue: VecDeque<Queued>,
-}
-
-#[derive(Clone, Copy, Default)]
-struct Mark {
-    /// How many commits in the queue have the key.
-    queued: usize,
-    /// The last entry of a commit that had the key.
-    index: Index,
-}
-
-struct Queued {
-    request: Waiting,
-    /// The request for the commit's timestamp, until that is answered.
-    awaits: Option<RequestId>,
-}
-
-/// What a request must wait for. Later variants include earlier ones.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Wait {
-    Nothing,
-    /// Entries that are proposed already.
-    Log,
-    /// The requests that are in the queue.
-    Queue,
-}
-
-fn commit_of(op: &mut Op) -> Option<&mut OnePhase> {
-    match op {
-        Op::Ordered(write) => match &mut **write {
-            OrderedWrite::CommitInOnePhase(call) => Some(call),
-            _ => None,
-        },
-        _ => None,
-    }
-}
-
-impl Commits {
-    /// What a request for these keys and this range must wait for. `in_order` says that it must not overtake earlier
-    /// requests, whatever their keys are.
-    fn wait_of<'a>(
-        &self,
-        keys: impl Iterator<Item = &'a Bytes>,
-        range: Option<&KeyRange>,
-        in_order: bool,
-        applied: Index,
-    ) -> Wait {
-        if in_order && !self.queue.is_empty() {
-            return Wait::Queue;
-        }
-        let in_range = range.into_iter().flat_map(|range| {
-            let from = self
-                .marks
-                .range::<Bytes, _>((Bound::Included(&range.start), Bound::Unbounded));
-            from.take_while(|(key, _)| range.contains(key))
-                .map(|(_, mark)| mark)
-        });
-        let wait = |mark: &Mark| match mark {
-            Mark { queued: 1.., .. } => Wait::Queue,
-            Mark { index, .. } if *index > applied => Wait::Log,
-            _ => Wait::Nothing,
-        };
-        let marks = keys.filter_map(|key| self.marks.get(key)).chain(in_range);
-        marks.map(wait).max().unwrap_or(Wait::Nothing)
-    }
-
-    /// Takes a request out of the queue. If it is a commit, its keys stay marked until `index` is applied.
-    fn remove(&mut self, at: usize, index: Index) -> Option<Waiting> {
-        let mut request = self.queue.remove(at)?.request;
-        if let Waiting::Write(write) = &mut request
-            && let Some(call) = commit_of(&mut write.op)
-        {
-            for mutation in &call.prewrite.mutations {
-                let mark = self
-                    .marks
-                    .get_mut(&mutation.key)
-                    .expect("a queued commit has marked its keys");
-                (mark.queued, mark.index) = (mark.queued - 1, mark.index.max(index));
-            }
-        }
-        Some(request)
-    }
-
-    fn interrupt(self, host: &mut Host, cause: Interruption) {
-        for queued in self.queue {
-            host.interrupt(queued.request, cause);
-        }
-    }
-}
-
-impl OnePhaseCommits {
-    #[inline]
-    pub(super) fn is_empty(&self) -> bool {
-        self.shards.is_empty()
-    }
-
-    /// The commits of a shard, if `replica` still leads in their term. Otherwise their requests are sent back.
-    fn current(
-        &mut self,
-        host: &mut Host,
-        shard: ShardId,
-        replica: Option<&Replica>,
-    ) -> Option<&mut Commits> {
-        let term = self.shards.get(&shard)?.term;
-        if replica.is_some_and(|replica| replica.serves() && replica.raft.term() == term) {
-            return self.shards.get_mut(&shard);
-        }
-        let cause = replica.map_or(Interruption::LostLeadership(None), Replica::not_leader);
-        self.shards.remove(&shard)?.interrupt(host, cause);
-        None
-    }
-
-    pub(super) fn shut_down(&mut self, host: &mut Host) {
-        for commits in std::mem::take(&mut self.shards).into_values() {
-            commits.interrupt(host, Interruption::Shutdown);
-        }
-    }
-}
 
 impl Store {
     /// Takes a write of ordered keys that has passed the leader's checks.

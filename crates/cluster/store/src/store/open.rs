@@ -40,7 +40,7 @@ use crate::requests::{Requests, spread};
 use crate::shards::Shards;
 use crate::shared::Shared;
 use crate::snapshots::Snapshots;
-use crate::store::one_phase::OnePhaseCommits;
+use crate::store::marks::OnePhaseCommits;
 use crate::time::{SteadyClock, Times};
 use crate::users::UserCopy;
 use crate::workers::division::{WORKERS_MAX, Worker};

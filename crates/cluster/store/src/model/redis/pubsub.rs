@@ -14,7 +14,7 @@
 //! | --- | --- |
 //! | `listening` | sends and answers the probes that the files below rely on |
 //! | `confirmations` | waits until all stores know of a subscription (E4) |
-//! | `directed` | leaves out the stores and workers without matching subscribers (E13) |
+//! | `fan_out`, `directed` | leave out the stores and workers without matching subscribers (E13) |
 //! | `gaps` | detects lost messages (E5) |
 //! | `receipts` | withholds answers until subscribers' stores have the messages (E9, E10) |
 //! | `inbox` | checks that no message was overtaken by a later one (E11) |
@@ -26,6 +26,7 @@
 
 mod confirmations;
 mod directed;
+mod fan_out;
 mod gaps;
 mod inbox;
 mod key_feed;
@@ -64,6 +65,7 @@ use crate::time::Times;
 /// How many bytes of messages are kept for resending, and for how long. An election takes a second or two.
 const TAIL_BYTES_MAX: usize = 4 << 20;
 const TAIL_US: u64 = 10_000_000;
+const _: () = assert!(8 * directed::UNREPORTED_BYTES_MAX <= TAIL_BYTES_MAX);
 
 /// The engine key under which `notify-keyspace-events` is stored.
 const ROW: &[u8] = b"k";
@@ -497,7 +499,7 @@ impl PubSub {
                 stores.clone(),
             );
         }
-        self.directions.send_to_stores(io, link, &stores);
+        self.send_to_stores(io, link, &stores);
         if io.has_other_workers() {
             let message = link.clone().message_for(io, io.id());
             self.share(io, &message);

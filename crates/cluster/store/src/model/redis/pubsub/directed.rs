@@ -15,14 +15,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_proto::{EntryMark, Feature, PubSubMessage, Publication, Published, SkippedEntries};
 use quorate_storage::{ShardId, StoreId};
 
-use super::sending::{other_workers, send, tell_worker};
-use super::{Link, PubSub, TAIL_BYTES_MAX};
+use super::sending::{send, tell_worker};
 use crate::model::redis::audience::Audience;
 use crate::model::worker_io::WorkerIo;
 
 /// All runs are sent after this many bytes of messages. A new leader can resend only what it keeps, so a receiver must not
 /// fall behind by that much.
-const UNREPORTED_BYTES_MAX: usize = TAIL_BYTES_MAX / 8;
+pub(super) const UNREPORTED_BYTES_MAX: usize = 512 << 10;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Receiver {
@@ -66,7 +65,7 @@ fn send_runs(io: &mut impl WorkerIo, to: Receiver, entries: Vec<SkippedEntries>)
 impl Directions {
     /// Returns whether an entry is to be sent to a receiver, after sending the run that precedes it. An entry that is not
     /// `wanted` extends the run instead.
-    fn admits(
+    pub(super) fn admits(
         &mut self,
         io: &mut impl WorkerIo,
         to: Receiver,
@@ -93,26 +92,6 @@ impl Directions {
         };
         send_runs(io, to, Vec::from_iter(ended));
         is_sent
-    }
-
-    /// Sends a link to those of the connected stores that need it. `subscribed` are the ones with matching subscribers.
-    pub(super) fn send_to_stores(
-        &mut self,
-        io: &mut impl WorkerIo,
-        link: &Link,
-        subscribed: &BTreeSet<StoreId>,
-    ) {
-        for store in io.peers() {
-            let is_wanted = subscribed.contains(&store) || !self.listed.contains(&store);
-            if self.admits(
-                io,
-                Receiver::Store(store),
-                (link.after, &link.published),
-                is_wanted,
-            ) {
-                link.clone().send(io, store);
-            }
-        }
     }
 
     /// Tells a receiver of all entries that were left out for it.
@@ -154,48 +133,6 @@ impl Directions {
             if io.peer_knows(store, Feature::DirectedMessages) && self.told.insert(store) {
                 send(io, store, PubSubMessage::SubscribersListed);
             }
-        }
-    }
-}
-
-impl PubSub {
-    /// The other workers of this store that must get a message. `addressee` is the only one that it may be for. Sends them
-    /// the runs that must precede it.
-    pub(crate) fn workers_for(
-        &mut self,
-        io: &mut impl WorkerIo,
-        message: &PubSubMessage,
-        addressee: Option<usize>,
-    ) -> Vec<u8> {
-        let mut workers = Vec::from_iter(other_workers(io));
-        workers.retain(|worker| addressee.is_none_or(|only| only == usize::from(*worker)));
-        let directions = &mut self.directions;
-        match message {
-            PubSubMessage::Ordered { after, published, .. } if io.is_in_force(Feature::DirectedMessages) => {
-                let mut subscribed = BTreeSet::<u8>::new();
-                (directions.workers)
-                    .each_match(&published.publications, |_, _, of| subscribed.extend(of.keys()));
-                workers.retain(|worker| {
-                    let is_wanted = subscribed.contains(worker);
-                    directions.admits(io, Receiver::Worker(*worker), (*after, published), is_wanted)
-                });
-            }
-            PubSubMessage::Changed { .. } => {
-                workers.retain(|worker| self.listening.is_tracking((io.id(), *worker)))
-            }
-            _ => {
-                for worker in &workers {
-                    directions.report_to(io, Receiver::Worker(*worker));
-                }
-            }
-        }
-        workers
-    }
-
-    /// Passes a message of this worker to the others that must get it.
-    pub(super) fn share(&mut self, io: &mut impl WorkerIo, message: &PubSubMessage) {
-        for worker in self.workers_for(io, message, None) {
-            tell_worker(io, worker, message.clone());
         }
     }
 }
