@@ -31,6 +31,7 @@
 mod coordinators;
 mod databases;
 mod one_shard;
+mod to_coordinator;
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, VecDeque};

@@ -13,6 +13,7 @@ use quorate_model_redis::cross_shard::locks::LockSet;
 use quorate_proto::Lock;
 use quorate_storage::ShardId;
 
+use super::admitted::{Admitted, Kind};
 use super::batch::Batch;
 use super::io::{Environment, Outbox};
 use super::member::{Member, Origin};
@@ -23,36 +24,6 @@ use super::queue::Queue;
 /// exactly-once sessions.
 pub(super) const MEMBERS_MAX: usize = 256;
 const NEEDS_MAX: usize = 2048;
-
-/// What may make a group of transactions slow.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(super) struct Kind {
-    has_script: bool,
-    slow_shard: Option<ShardId>,
-    is_apart: bool,
-    /// Whether its batch waits for the locks of others (C17).
-    pub(super) waits: bool,
-}
-
-impl Kind {
-    fn join(self, other: Self) -> Self {
-        Self {
-            has_script: self.has_script || other.has_script,
-            slow_shard: self.slow_shard.max(other.slow_shard),
-            is_apart: self.is_apart || other.is_apart,
-            waits: self.waits || other.waits,
-        }
-    }
-}
-
-/// The transactions of a batch.
-#[derive(Default)]
-pub(super) struct Admitted {
-    pub(super) members: Vec<Member>,
-    pub(super) kind: Kind,
-    /// Whether they are several groups.
-    pub(super) is_mixed: bool,
-}
 
 /// A disjoint-set forest of transactions, by their positions.
 #[derive(Default)]

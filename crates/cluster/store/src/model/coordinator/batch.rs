@@ -18,8 +18,7 @@ use quorate_proto::{
 };
 use quorate_raft::Index;
 
-use super::admission::Admitted;
-use super::conflicts::Refused;
+use super::admitted::Admitted;
 use super::decisions::Decisions;
 use super::io::{Environment, Outbox};
 use super::member::Member;
@@ -73,6 +72,14 @@ pub(super) struct Batch {
     /// Whether one of its steps has turned out slow.
     pub(super) is_slow: bool,
     failure: Option<End>,
+}
+
+/// The locks that a batch's last requests did not get.
+#[derive(Default)]
+pub(super) struct Refused {
+    pub(super) locks: LockSet,
+    /// The routing slots of the requests that got none.
+    pub(super) requests: Vec<u16>,
 }
 
 /// What a batch shares with the other batches of its coordinator.

@@ -5,8 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model_redis::cross_shard::locks::LockSet;
-
 use super::batch::{Batch, Phase, Shared};
 use super::io::{Environment, Outbox};
 use super::member::Member;
@@ -14,14 +12,6 @@ use super::pace::Pace;
 
 /// A pass begins no transaction after 10 ms, so one that lasts this long is in a slow one.
 const SLOW_PASS_US: u64 = 50_000;
-
-/// The locks that a batch's last requests did not get.
-#[derive(Default)]
-pub(super) struct Refused {
-    pub(super) locks: LockSet,
-    /// The routing slots of the requests that got none.
-    pub(super) requests: Vec<u16>,
-}
 
 impl Batch {
     /// C17: takes out the transactions that need a refused lock, and the later ones of their connections.

@@ -8,7 +8,8 @@ use quorate_proto::{Answer, BatchId};
 use quorate_raft::Term;
 use quorate_storage::ShardId;
 
-use super::admission::{Admitted, MEMBERS_MAX};
+use super::admission::MEMBERS_MAX;
+use super::admitted::Admitted;
 use super::batch::{Batch, End, Shared};
 use super::decisions::Decisions;
 use super::growth::Rate;

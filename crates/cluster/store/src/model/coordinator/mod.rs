@@ -22,7 +22,7 @@
 //! | --- | --- |
 //! | `leader` | one coordinator: when its batches begin, and how they end |
 //! | `member`, `queue` | a transaction; the waiting ones, and unresponsive shards |
-//! | `admission`, `pace` | which transactions share a batch, and how long they wait for one |
+//! | `admission`, `admitted`, `pace` | which transactions share a batch, and how long they wait for one |
 //! | `batch`, `conflicts` | the steps of a batch and its limits; what it does about refused locks and slow members |
 //! | `participants` | the requests to a batch's shards |
 //! | `read_ahead` | what earlier batches tell about the reads of the next one |
@@ -34,6 +34,7 @@
 //! Codes such as C8 name rules in `docs/internals/rules.md`.
 
 mod admission;
+mod admitted;
 mod batch;
 mod conflicts;
 pub(crate) mod decisions;

@@ -9,13 +9,10 @@
 //!
 //! Codes such as C20 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{ForwardBody, Op, Query, Work};
+use quorate_proto::Work;
 use quorate_request::slot_of;
 
-use super::{OrderingQueue, OrderingQueues};
 use crate::host::Host;
-use crate::model::one_shard;
-use crate::pending::routed::Routed;
 use crate::shards::Shards;
 
 /// Contention is high if more than one in so many transactions comes back.
@@ -44,7 +41,7 @@ impl Coordinators {
         self.contention = self.contention.saturating_sub(1);
     }
 
-    fn note_conflict(&mut self, host: &Host) {
+    pub(super) fn note_conflict(&mut self, host: &Host) {
         self.contention += CONFLICT_WEIGHT;
         if self.contention > CONFLICT_WEIGHT * CONFLICTS_MIN {
             (self.contention, self.contended_until_tick) =
@@ -53,7 +50,7 @@ impl Coordinators {
     }
 
     /// Brings `reachable` up to date, once in a tick.
-    fn list(&mut self, host: &Host, shards: &Shards) {
+    pub(super) fn list(&mut self, host: &Host, shards: &Shards) {
         if self.listed_in.replace(host.ticks()) != Some(host.ticks()) {
             let is_led = |shard| {
                 shards.outage_of(shard).is_none()
@@ -66,11 +63,11 @@ impl Coordinators {
         }
     }
 
-    fn is_contended(&self, host: &Host) -> bool {
+    pub(super) fn is_contended(&self, host: &Host) -> bool {
         host.ticks() < self.contended_until_tick && self.reachable.first() == Some(&0)
     }
 
-    fn for_keys(&self, work: &Work) -> u8 {
+    pub(super) fn for_keys(&self, work: &Work) -> u8 {
         // The databases 1 to 15 share one lock.
         let is_by_key = !matches!(work, Work::Run { database: 1.., .. });
         let slot = work
@@ -81,56 +78,5 @@ impl Coordinators {
             .filter(|_| is_by_key);
         let at = slot.and_then(|slot| usize::from(slot).checked_rem(self.reachable.len()));
         at.map_or(0, |at| self.reachable[at])
-    }
-}
-
-impl OrderingQueues {
-    /// Requeues a transaction that a further coordinator has sent back.
-    pub(crate) fn send_to_first_coordinator(&mut self, host: &Host, routed: Routed) {
-        let queue = self.get_or_create(routed.ticket().ordering_queue);
-        // The others of its connection come back only to keep their order.
-        if !std::mem::replace(&mut queue.has_met_conflict, true) {
-            self.coordinators.note_conflict(host);
-        }
-        self.wait_again(routed);
-    }
-}
-
-impl OrderingQueue {
-    /// Chooses the coordinator of the request that is to be sent next, unless it is tried at a shard.
-    pub(super) fn choose_coordinator(
-        &mut self,
-        host: &Host,
-        shards: &Shards,
-        known: &mut Coordinators,
-        routed: &mut Routed,
-    ) {
-        let (ForwardBody::Write(Op::CrossShard(request)) | ForwardBody::Read(Query::CrossShard(request))) =
-            &mut routed.request.body
-        else {
-            return;
-        };
-        known.list(host, shards);
-        let wanted = match () {
-            () if self.has_met_conflict => 0,
-            // Earlier attempts at this and other transactions may still be waiting there, in their order.
-            () if routed.unsure.is_some() => self.coordinator,
-            () if known.is_contended(host) => 0,
-            () if self.is_busy() => self.coordinator,
-            () => known.for_keys(&request.work),
-        };
-        if wanted != self.coordinator && self.is_busy() {
-            self.is_exclusive = true;
-        } else if std::mem::replace(&mut self.coordinator, wanted) != wanted {
-            // It names the leader of the other coordinator.
-            self.hint = None;
-        }
-        request.coordinator = self.coordinator;
-    }
-}
-
-impl Routed {
-    pub(crate) fn is_at_further_coordinator(&self) -> bool {
-        one_shard::cross_shard(&self.request.body).is_some_and(|request| request.coordinator > 0)
     }
 }
