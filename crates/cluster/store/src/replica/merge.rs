@@ -3,8 +3,6 @@
 //!
 //! Codes such as F1 name rules in `docs/internals/rules.md`.
 
-use std::collections::BTreeSet;
-
 use quorate_model_common::Txn;
 use quorate_proto::{
     Answer, CommandError, Epoch, Frozen, Merge, MergeSide, MergeState, MergeStep, SessionTotals,
@@ -15,36 +13,11 @@ use quorate_storage::{ShardId, StoreId};
 
 use super::Replica;
 use super::execute::Run;
+use super::reconfiguration::{Gathered, MergePlan};
 use super::steps::is_settled;
 use crate::model::garbage::{Garbage, data_in, sessions_of};
 use crate::model::{self, Note};
-use crate::pending::search::Search;
-use crate::pending::waiters::NewWrite;
 use crate::records::descriptor::{Applied, Descriptor};
-
-/// How far a leader has come with a merge.
-#[derive(Debug)]
-pub(crate) enum MergePlan {
-    /// A job checks both shards. It returns the right one.
-    Checking(Search<Result<MergeSide, CommandError>>, NewWrite),
-    /// Waiting for ids from the controller.
-    AwaitingIds(MergeSide, NewWrite),
-    /// The entry that freezes the shard is proposed, or waits in the sequencer.
-    Freezing,
-    /// The left shard is frozen, and its leader collects the answers of all replicas (F2).
-    Gathering(Gathered),
-    /// The entry that commits the merge or rolls it back was proposed in this tick.
-    Deciding(u64),
-}
-
-/// The replicas that are ready for a merge.
-#[derive(Debug, Default)]
-pub(crate) struct Gathered {
-    pub(crate) since_tick: u64,
-    pub(crate) replicas: BTreeSet<(ShardId, StoreId)>,
-    /// The shards whose leaders are among them.
-    pub(crate) leaders: BTreeSet<ShardId>,
-}
 
 /// The first state of a merged shard on one store.
 #[derive(Debug)]

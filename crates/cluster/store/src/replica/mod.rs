@@ -29,7 +29,7 @@
 //! | `session_expiry` | removes old client sessions (S3) |
 //! | `lag` | whether the replica and its followers keep up with the log |
 //! | `idle` | whether the replica may hibernate (rules Z) |
-//! | `reconfiguration` | the state of splits and membership changes in progress |
+//! | `reconfiguration` | the state of splits, merges and membership changes in progress |
 //! | `consensus` | sets up the consensus core |
 //! | `size`, `load`, `load_sample`, `usage`, `members` | what is reported about the shard |
 //!
@@ -87,9 +87,8 @@ use crate::replica::backlog::Backlog;
 use crate::replica::lag::Lag;
 use crate::replica::lease::Lease;
 use crate::replica::load::ShardLoad;
-use crate::replica::merge::MergePlan;
 use crate::replica::new_entries::NewEntries;
-use crate::replica::reconfiguration::Reconfiguration;
+use crate::replica::reconfiguration::{MergePlan, Reconfiguration};
 use crate::replica::size::Size;
 use crate::replica::stage::{Stage, Untrusted};
 use crate::time::NothingDue;

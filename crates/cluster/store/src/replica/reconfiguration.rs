@@ -1,14 +1,42 @@
-//! A replica's in-memory state for splits and membership changes in progress. The logic that drives them is in
+//! A replica's in-memory state for splits, merges and membership changes in progress. The logic that drives them is in
 //! `membership`.
 //!
 //! Codes such as L3 name rules in `docs/internals/rules.md`.
 
+use std::collections::BTreeSet;
+
+use quorate_proto::{CommandError, MergeSide};
 use quorate_raft::{Index, Term};
 use quorate_request::Address;
+use quorate_storage::{ShardId, StoreId};
 
 use crate::model::Measurement;
 use crate::pending::search::Search;
 use crate::pending::waiters::{NewWrite, Waiter};
+
+/// How far a leader has come with a merge.
+#[derive(Debug)]
+pub(crate) enum MergePlan {
+    /// A job checks both shards. It returns the right one.
+    Checking(Search<Result<MergeSide, CommandError>>, NewWrite),
+    /// Waiting for ids from the controller.
+    AwaitingIds(MergeSide, NewWrite),
+    /// The entry that freezes the shard is proposed, or waits in the sequencer.
+    Freezing,
+    /// The left shard is frozen, and its leader collects the answers of all replicas (F2).
+    Gathering(Gathered),
+    /// The entry that commits the merge or rolls it back was proposed in this tick.
+    Deciding(u64),
+}
+
+/// The replicas that are ready for a merge.
+#[derive(Debug, Default)]
+pub(crate) struct Gathered {
+    pub(crate) since_tick: u64,
+    pub(crate) replicas: BTreeSet<(ShardId, StoreId)>,
+    /// The shards whose leaders are among them.
+    pub(crate) leaders: BTreeSet<ShardId>,
+}
 
 /// A split that a leader is preparing.
 #[derive(Debug)]

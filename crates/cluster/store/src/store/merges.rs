@@ -18,7 +18,8 @@ use crate::model::EndedLog;
 use crate::pending::waiters::NewWrite;
 use crate::pending::waiting::Interruption;
 use crate::records::descriptor::{FIRST, members_only};
-use crate::replica::merge::{Gathered, MergePlan, fits};
+use crate::replica::merge::fits;
+use crate::replica::reconfiguration::{Gathered, MergePlan};
 use crate::time::Times;
 use crate::workers::notes::{Note, Part};
 
