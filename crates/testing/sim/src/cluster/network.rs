@@ -7,10 +7,14 @@
 //!
 //! Raft messages may be duplicated and reordered. Requests, responses and snapshot chunks keep their order within their
 //! channel, as on a TCP stream. Order only holds per sending worker, because each worker has its own link to the peer.
+//!
+//! Most messages may be lost while their connection lasts, which is harsher than TCP. A count of subscribers is
+//! retransmitted instead, because the receiver relies on having all that were sent on the connection (E13 in
+//! `docs/internals/rules.md`).
 
 use std::collections::BTreeMap;
 
-use quorate_proto::PeerMessage;
+use quorate_proto::{PeerMessage, PubSubMessage};
 use quorate_storage::ShardId;
 
 use super::event::Event;
@@ -64,6 +68,9 @@ struct Link {
     filled_until_us: u64,
     /// The latest delivery time of each shard's appends, so that a small append does not overtake a large one.
     appends_us: BTreeMap<ShardId, u64>,
+    /// Lost counts of subscribers, each with its connection and worker. They arrive ahead of the next message on their
+    /// channel.
+    retransmissions: Vec<(u64, usize, PeerMessage)>,
     traffic: Traffic,
 }
 
@@ -324,6 +331,14 @@ impl Network {
         };
         let now_us = sim.now_us;
         let mut arrivals = self.arrivals(now_us, from, to, sent);
+        if let Some(number) = self.open_number(from, to)
+            && arrivals.at_us[0].is_none()
+            && matches!(content, PeerMessage::PubSub(inner) if matches!(**inner, PubSubMessage::Subscribers { .. }))
+        {
+            let lost = (number, sender, message.clone());
+            self.link_mut(from, to).retransmissions.push(lost);
+        }
+        let is_pubsub = Channel::of(content) == Channel::PubSub;
         if carried.is_some()
             && let Some(&opened_us) = self.link(from, to).last_us.get(&(sender, Channel::Circuits))
         {
@@ -355,6 +370,12 @@ impl Network {
             format!("n{} -> n{} {text} ({fate})", from + 1, to + 1)
         });
         let [first, again] = arrivals.at_us;
+        let mut earlier = Vec::new();
+        if is_pubsub && first.is_some() {
+            let lost = &mut self.link_mut(from, to).retransmissions;
+            lost.retain(|(number, ..)| *number == arrivals.number);
+            earlier.extend(lost.extract_if(.., |(_, worker, _)| *worker == sender));
+        }
         let mut arrive = |at_us: u64, message: PeerMessage| {
             let message = Box::new(if self.plan.wire {
                 message::through_wire(&message)
@@ -377,6 +398,9 @@ impl Network {
             arrive(at_us, message.clone());
         }
         if let Some(at_us) = first {
+            for (.., lost) in earlier {
+                arrive(at_us, lost);
+            }
             arrive(at_us, message);
         }
     }

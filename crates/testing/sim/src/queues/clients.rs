@@ -79,7 +79,9 @@ pub(super) fn subscribe(cluster: &mut Cluster, node: usize, count: u32) {
     for (kind, name, count) in [
         (TopicKind::Channel, QUIET_CHANNEL, node as u32 % 2),
         (TopicKind::Channel, CHANNEL, count),
-        (TopicKind::Pattern, "__keyevent@*", count),
+        // Only the jobs' keys: other workloads also write to shard 0, which has no keys in production and grants no
+        // leases to subscribers.
+        (TopicKind::Pattern, "__keyspace@*}lease*", count),
     ] {
         let topic = Topic {
             kind,
