@@ -308,7 +308,6 @@ fn a_merged_shard_that_has_a_survivor_continues_in_place_of_its_parts() {
 fn the_parts_of_a_merged_shard_continue_if_nothing_else_is_left() {
     let (stores, lost) = ([4, 1, 5], [4, 5]);
     let mut leader = Leader::new();
-    leader.hear(4, &[merged(&stores)]);
     let recorded = leader
         .hosted
         .apply(&ControlCommand::Place(PlacementCommand::Merge {
@@ -316,6 +315,7 @@ fn the_parts_of_a_merged_shard_continue_if_nothing_else_is_left() {
             span: Span::ALL_SLOTS,
         }));
     assert!(!matches!(recorded, Answer::Error(_)), "{recorded:?}");
+    leader.hear(4, &[merged(&stores)]);
     leader.pass(12, &lost, &parts_on(1, &stores));
     assert_eq!(
         continuing(&leader.losses(&lost).unwrap()),
