@@ -163,7 +163,7 @@ impl<'a> Round<'a> {
         let filling: BTreeSet<StoreId> = stores
             .filter(|store| self.load.usage.is_filling(view, *store))
             .collect();
-        // Those first that would take the most space a minute from now.
+        // Shards on a filling disk move in the order of the size that they will have in a minute, the largest first.
         let largest = ranked(shards, |_, of| {
             let is_wanted = of.stores().any(|store| filling.contains(&store));
             if is_wanted {

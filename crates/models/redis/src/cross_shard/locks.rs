@@ -178,9 +178,9 @@ mod tests {
 
     #[test]
     fn a_lock_conflicts_with_those_that_it_contains_and_with_no_others() {
-        let (key, neighbor, stranger) = (of_key(b"a"), of_key(b"{a}b"), of_key(b"b"));
+        let (key, neighbor, other_slot) = (of_key(b"a"), of_key(b"{a}b"), of_key(b"b"));
         let (slot, session) = (Lock::Slot(slot_of(b"a")), Lock::Session(1));
-        let all = [Lock::Shard, slot, key, neighbor, stranger, session];
+        let all = [Lock::Shard, slot, key, neighbor, other_slot, session];
         let contains = |outer: Lock, inner: Lock| {
             outer == inner || outer == Lock::Shard || outer == slot && [key, neighbor].contains(&inner)
         };

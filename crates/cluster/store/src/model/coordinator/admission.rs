@@ -1,9 +1,8 @@
 //! Chooses the waiting transactions that enter a batch.
 //!
 //! A transaction can run if no other batch of its coordinator has one of its locks or a transaction of its connection.
-//! Those that can run form *groups*: transactions that are linked by common locks or connections, and so would have to
-//! wait for each other anyway. A batch is as slow as its slowest transaction, so groups share one only if they are of the
-//! same [`Kind`].
+//! Runnable transactions that share a lock or a connection form a *group*, since they would have to wait for each other
+//! anyway. A batch is as slow as its slowest transaction, so groups share a batch only if they are of the same [`Kind`].
 //!
 //! Codes such as C10 name rules in `docs/internals/rules.md`.
 
