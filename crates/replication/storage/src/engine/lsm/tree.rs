@@ -525,10 +525,13 @@ impl Tree {
     }
 
     pub(super) fn allow_compression(&self) {
-        self.may_compress.store(true, Ordering::Relaxed);
+        // A compaction usually follows a flush, whose thread may still hold the tree. So the first attempt is made now.
+        if !self.may_compress.swap(true, Ordering::Relaxed) {
+            self.begin_to_compress();
+        }
     }
 
-    /// Switches compression on, if it is allowed. If a flush is running, the next compaction does it.
+    /// Switches compression on, if it is allowed. If the tree is in use, the next compaction tries again.
     fn begin_to_compress(&self) {
         use CompressionType::{Lz4, None};
         if self.may_compress.load(Ordering::Relaxed)
