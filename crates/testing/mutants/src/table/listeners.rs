@@ -49,7 +49,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "E5: a restarted leader says that nothing was published before",
         suite: "scenes",
         check: "subscriptions end if messages are lost",
-        file: "crates/cluster/store/src/model/redis/pubsub.rs",
+        file: "crates/cluster/store/src/model/redis/pubsub/chain.rs",
         original: "if `applied.index <= FIRST.0` && !of.merge_state.is_merged {",
         replacement: "true",
     },

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use quorate_proto::{Feature, PubSubMessage};
 use quorate_storage::StoreId;
 
+use super::PubSub;
+use super::chain::Link;
 use super::directed::Receiver;
 use super::sending::{other_workers, tell_worker};
-use super::{Link, PubSub};
 use crate::model::worker_io::WorkerIo;
 
 impl PubSub {
