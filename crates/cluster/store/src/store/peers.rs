@@ -3,7 +3,7 @@
 //!
 //! Codes such as K3 name rules in `docs/internals/rules.md`.
 
-use quorate_proto::{Outcome, PeerMessage, RaftEnvelope, Request, UnsplittableSet};
+use quorate_proto::{Outcome, PeerMessage, RaftEnvelope, Request, UnsplittableSet, UsersMessage};
 use quorate_raft::{Index, MessageBody};
 use quorate_storage::StoreId;
 
@@ -106,9 +106,30 @@ impl Store {
     ) -> Result<(), StoreError> {
         self.host.counters.messages_received += 1;
         if self.users.ignores(from, times.mono_us) && !matches!(message, PeerMessage::Users(_)) {
+            if let PeerMessage::PubSub(message) = &message {
+                self.services.pubsub.ignore(from, message);
+            }
             return Ok(());
         }
         self.route_to_worker(times, from, message, |message| Note::Peer { from, message })
+    }
+
+    /// Takes a message about the users. If its sender is then no longer ignored, its subscribers begin to count (E13).
+    #[inline(never)]
+    fn take_users_message(
+        &mut self,
+        times: Times,
+        from: StoreId,
+        message: UsersMessage,
+    ) -> Result<(), StoreError> {
+        self.update_users(|store| store.users.message(&mut store.host, times.mono_us, from, message))?;
+        if !self.users.ignores(from, times.mono_us) {
+            for ignored in self.services.pubsub.take_ignored(from) {
+                let ignored = PeerMessage::PubSub(Box::new(ignored));
+                self.route_to_worker(times, from, ignored, |message| Note::Peer { from, message })?;
+            }
+        }
+        Ok(())
     }
 
     /// The number of the connection to a peer, if there is one. It is the same at all workers, and is never used again.
@@ -181,13 +202,7 @@ impl Store {
     ) -> Result<(), StoreError> {
         let (host, shards) = (&mut self.host, &mut self.shards);
         match message {
-            PeerMessage::Users(message) => {
-                self.update_users(|store| {
-                    store
-                        .users
-                        .message(&mut store.host, times.mono_us, from, *message)
-                })?;
-            }
+            PeerMessage::Users(message) => return self.take_users_message(times, from, *message),
             PeerMessage::Raft(envelope) => return self.step(times, from, envelope),
             PeerMessage::CoalescedHeartbeat(heartbeat) => {
                 let (host, shards) = (&mut self.host, &mut self.shards);

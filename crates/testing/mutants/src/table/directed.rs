@@ -93,4 +93,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         original: "`was_narrow` && sources.has_leader_on(from)",
         replacement: "false",
     },
+    Mutant {
+        area: "messages",
+        name: "ignored-counts-are-dropped",
+        breaks: "E13: a subscription that was made while its store was ignored never counts",
+        suite: "scenes",
+        check: "a command has the reply that the scene expects",
+        file: "crates/cluster/store/src/store/peers.rs",
+        original: "`self.services.pubsub.ignore(from, message);`",
+        replacement: "",
+    },
 ];

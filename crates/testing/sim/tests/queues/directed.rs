@@ -1,6 +1,6 @@
 //! Scripted tests of sending messages only to the stores and workers that want them (rule E13).
 
-use quorate_proto::{PubSubMessage, Publication};
+use quorate_proto::{PeerMessage, PubSubMessage, Publication};
 use quorate_sim::script::Verdict;
 use quorate_sim::{SECOND, Setup, Violation};
 use quorate_store::Notice;
@@ -12,6 +12,7 @@ scenes! {
     a_worker_without_a_matching_subscriber_gets_no_message
     a_subscription_that_a_leader_has_not_heard_of_misses_nothing_silently
     a_subscription_made_during_an_outage_gets_its_messages
+    a_subscription_made_while_its_node_is_ignored_gets_its_messages
     a_loss_among_skipped_messages_is_noticed
     a_failover_resends_nothing_from_before_a_subscription
     a_failover_after_many_skipped_messages_ends_no_subscription
@@ -126,6 +127,24 @@ fn a_subscription_made_during_an_outage_gets_its_messages(seed: u64) -> Result<(
     publish(&mut scene, "news", "kept")?;
     scene.world.rejoin(node);
     scene.world.run_for(ELECTED_US)?;
+    expect(scene, &["kept"])
+}
+
+/// The leader has not heard that the subscriber's node has the cluster's first users (U3). Their connection lasts.
+fn a_subscription_made_while_its_node_is_ignored_gets_its_messages(seed: u64) -> Result<(), Violation> {
+    let mut scene = begin(Setup::new(3), seed)?;
+    let [leader, node, _] = scene.nodes;
+    let filter = scene.world.filter(move |passing| match passing.message {
+        PeerMessage::Users(_) if (passing.from, passing.to) == (node, leader) => Verdict::Drop,
+        _ => Verdict::Pass,
+    });
+    scene.world.change_users(leader, 1);
+    scene.world.run_for(3 * SECOND)?;
+    scene.listen(&[node], "news")?;
+    scene.world.unfilter(filter);
+    scene.world.run_for(SECOND)?;
+    scene.ask(leader, "publish news kept", "1")?;
+    scene.world.run_for(SECOND)?;
     expect(scene, &["kept"])
 }
 

@@ -16,6 +16,7 @@
 //! | `listening` | sends and answers the probes that the files below rely on |
 //! | `confirmations` | waits until all stores know of a subscription (E4) |
 //! | `fan_out`, `directed` | leave out the stores and workers without matching subscribers (E13) |
+//! | `ignored` | keeps the counts of subscribers of a store that is not listened to yet (U3) |
 //! | `gaps` | detects lost messages (E5) |
 //! | `receipts` | withholds answers until subscribers' stores have the messages (E9, E10) |
 //! | `inbox` | checks that no message was overtaken by a later one (E11) |
@@ -30,6 +31,7 @@ mod confirmations;
 mod directed;
 mod fan_out;
 mod gaps;
+mod ignored;
 mod inbox;
 mod key_feed;
 mod key_sources;
@@ -53,6 +55,7 @@ pub(crate) use self::chain::Outbox;
 pub(in crate::model) use self::chain::unknown_through;
 use self::chain::{Link, SenderRole, bytes_of};
 use self::directed::{Directions, Receiver};
+use self::ignored::IgnoredCounts;
 use self::inbox::{REMEMBERED_TIMEOUTS, Sending};
 use self::key_feed::all_keys;
 use self::listening::Listening;
@@ -88,6 +91,7 @@ pub(crate) struct PubSub {
     /// For each shard, the last term in which a local replica led it.
     led: BTreeMap<ShardId, Term>,
     directions: Directions,
+    ignored: IgnoredCounts,
     pub(crate) listening: Listening,
     pub(crate) receipts: Receipts,
 }
@@ -242,6 +246,16 @@ impl PubSub {
         Ok(())
     }
 
+    /// Notes a message of a store that is ignored, because it has no users (U3).
+    pub(crate) fn ignore(&mut self, from: StoreId, message: &PubSubMessage) {
+        self.ignored.keep(&self.audience, from, message);
+    }
+
+    /// The ignored messages of a store that must take effect before any later one (E13).
+    pub(crate) fn take_ignored(&mut self, store: StoreId) -> Vec<PubSubMessage> {
+        self.ignored.take(store)
+    }
+
     fn take_probe(
         &mut self,
         io: &mut impl WorkerIo,
@@ -289,6 +303,7 @@ impl PubSub {
     pub(crate) fn peer_down(&mut self, io: &mut impl WorkerIo, store: StoreId) {
         self.listening.peer_down(io, store);
         self.directions.forget(store);
+        self.ignored.take(store);
         let mut absent = Audience::default();
         for (topic, count) in self.audience.of(store) {
             Arc::make_mut(&mut self.audience).set(store, &topic, 0);
