@@ -363,8 +363,9 @@ impl Model {
     pub(crate) fn is_idle(&self) -> bool {
         match self {
             Self::Redis(keys) => keys.sequencer.is_idle(),
-            Self::Ordered => true,
-            Self::Controller(_) | Self::Coordinator(_) => false,
+            // A coordinator's batches and timers are the worker's, which ticks them while the shard hibernates too.
+            Self::Ordered | Self::Coordinator(_) => true,
+            Self::Controller(_) => false,
         }
     }
 

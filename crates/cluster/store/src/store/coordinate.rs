@@ -40,7 +40,12 @@ impl Store {
             .filter(|_| matches!(request.body, ForwardBody::Write(_)));
         let verdict = match request.body {
             ForwardBody::Write(Op::CrossShard(across)) | ForwardBody::Read(Query::CrossShard(across)) => {
-                self.shards[request.at].load.coordinate(1);
+                let replica = &mut self.shards[request.at];
+                replica.load.coordinate(1);
+                // A batch that only reads adds nothing to the log, and a hibernating shard reports no load.
+                if replica.is_asleep() {
+                    replica.mark_dirty(&mut self.host);
+                }
                 let time = (times.mono_us, request.deadline_us);
                 let member = Member::new(*across, session, waiter, time, request.bytes_max);
                 self.coordinator.take(shard, member, request.in_order);
@@ -125,6 +130,7 @@ impl Store {
         Ok(())
     }
 
+    /// Ticks the coordinators that are led here, also those whose shards hibernate (Z1).
     pub(super) fn tick_coordinator(&mut self, times: Times) {
         let replicas = self.shards.awake().map(|replica| replica.descriptor());
         let mut shards = self.coordinator.shards();

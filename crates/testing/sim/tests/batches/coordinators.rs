@@ -6,7 +6,7 @@
 use quorate_proto::{CLUSTER_VERSION_MAX, Feature, ForwardBody, PeerMessage, Query};
 use quorate_sim::script::BatchStep::{Finish, Prepare, Question};
 use quorate_sim::script::{MessageKind, Passing};
-use quorate_sim::{SECOND, Setup, TransactionPlan, UpgradePlan, Violation};
+use quorate_sim::{SECOND, Setup, TransactionPlan, UpgradePlan, Violation, World};
 
 use super::Played;
 use super::stage::{A, B, COORDINATOR, INCREMENT, Stage, asks, expect, is_raft_of};
@@ -22,6 +22,8 @@ scenes! {
     prefetched_elements_do_not_count_before_their_key_is_locked
     batches_are_in_flight_when_the_version_switches
     coordinators_come_with_the_load_and_share_it
+    idle_coordinators_hibernate_and_wake_for_their_transactions
+    a_hibernating_coordinator_is_replaced_and_its_decision_holds
 }
 
 const AT_SECOND: &str = "multi; incr a; incr c; exec";
@@ -273,4 +275,48 @@ fn coordinators_come_with_the_load_and_share_it(seed: u64) -> Played {
         &format!("{:?}", (seen.errors, seen.unknown, seen.unjudged)),
         "(0, 0, 0)",
     )
+}
+
+fn sleepers(world: &World, shard: u64) -> usize {
+    let replicas = (0..3).filter_map(|node| world.replica(node, shard));
+    replicas.filter(|replica| replica.asleep).count()
+}
+
+fn await_sleep(stage: &mut Stage, shard: u64) -> Played {
+    let is_asleep = |world: &World| sleepers(world, shard) == 3;
+    (stage.world.wait_until("idle shards sleep", 5 * SECOND, is_asleep)).map(drop)
+}
+
+fn idle_coordinators_hibernate_and_wake_for_their_transactions(seed: u64) -> Played {
+    let (mut stage, second) = two_coordinators(seed)?;
+    let first = stage.decider;
+    for (transaction, reply, asleep) in [
+        (AT_SECOND, "[1 1]", "[3, 0]"),
+        (INCREMENT, "[2 1]", "[0, 3]"),
+        ("multi; get a; get c; exec", "[2 1]", "[3, 0]"),
+    ] {
+        await_sleep(&mut stage, first)?;
+        await_sleep(&mut stage, second)?;
+        let raft = stage.detain(move |passing| is_raft_of(passing, first) || is_raft_of(passing, second));
+        stage.pass(1_000)?;
+        expect(&format!("{} messages", stage.lose(raft).len()), "0 messages")?;
+        stage.check(B, transaction, reply)?;
+        stage.pass(100)?;
+        let counts = [first, second].map(|shard| sleepers(&stage.world, shard));
+        expect(&format!("{counts:?}"), asleep)?;
+    }
+    stage.end()
+}
+
+/// The shards have not heard of the decision when the coordinator's node fails.
+fn a_hibernating_coordinator_is_replaced_and_its_decision_holds(seed: u64) -> Played {
+    let (mut stage, second) = two_coordinators(seed)?;
+    let finish = stage.detain(|passing| asks(passing, Question) || asks(passing, Finish));
+    stage.check(B, AT_SECOND, "[1 1]")?;
+    await_sleep(&mut stage, second)?;
+    stage.world.crash(COORDINATOR);
+    stage.lose(finish);
+    stage.check(A, "mget a c", "[1 1]")?;
+    stage.check(B, AT_SECOND, "[2 2]")?;
+    stage.end()
 }
