@@ -3,10 +3,11 @@
 //! With two coordinators, the second one gets the transactions whose least slot is odd: those on `a` and `c`, but not
 //! those on `b` or `f`.
 
-use quorate_proto::{CLUSTER_VERSION_MAX, Feature, ForwardBody, PeerMessage, Query};
+use quorate_proto::{CLUSTER_VERSION_MAX, Feature, ForwardBody, Manage, PeerMessage, Query};
 use quorate_sim::script::BatchStep::{Finish, Prepare, Question};
 use quorate_sim::script::{MessageKind, Passing};
 use quorate_sim::{SECOND, Setup, TransactionPlan, UpgradePlan, Violation, World};
+use quorate_storage::StoreId;
 
 use super::Played;
 use super::stage::{A, B, COORDINATOR, INCREMENT, Stage, asks, expect, is_raft_of};
@@ -17,6 +18,8 @@ scenes! {
     attempts_at_two_coordinators_run_once
     commands_on_all_keys_wait_for_every_coordinator
     a_lost_coordinator_stops_only_the_keys_that_it_has_prepared
+    a_coordinator_is_recovered_from_its_last_replica
+    a_coordinator_without_any_replica_begins_anew
     a_transaction_is_not_starved_by_overlapping_batches
     new_collections_in_one_slot_keep_their_elements
     prefetched_elements_do_not_count_before_their_key_is_locked
@@ -30,7 +33,11 @@ const AT_SECOND: &str = "multi; incr a; incr c; exec";
 
 /// Both coordinators are led by the node [`COORDINATOR`]. Also returns the shard of the second.
 fn two_coordinators(seed: u64) -> Result<(Stage, u64), Violation> {
-    let mut setup = Setup::new(3);
+    two_coordinators_on(3, seed)
+}
+
+fn two_coordinators_on(nodes: u64, seed: u64) -> Result<(Stage, u64), Violation> {
+    let mut setup = Setup::new(nodes);
     setup.plan.store.coordinators_min = 2;
     let mut stage = Stage::of(setup, seed)?;
     (stage.world).wait_until("a second coordinator is created", 5 * SECOND, |world| {
@@ -147,6 +154,83 @@ fn a_lost_coordinator_stops_only_the_keys_that_it_has_prepared(seed: u64) -> Pla
         },
     )?;
     stage.end()
+}
+
+fn a_coordinator_is_recovered_from_its_last_replica(seed: u64) -> Played {
+    recover_second_coordinator(seed, &[2, 3, 4], "[1 1]")
+}
+
+/// The decision is lost with the replicas, so the acknowledged transaction counts as aborted.
+fn a_coordinator_without_any_replica_begins_anew(seed: u64) -> Played {
+    recover_second_coordinator(seed, &[3, 4], "[nil nil]")
+}
+
+/// The second coordinator is on these nodes when the last two are lost for good. Two of its batches are prepared, of which
+/// one is decided. `kept` is what remains of that one after the forced recovery.
+fn recover_second_coordinator(seed: u64, holders: &[usize], kept: &str) -> Played {
+    const LOST: [usize; 2] = [3, 4];
+    let (mut stage, second) = two_coordinators_on(5, seed)?;
+    stage.world.transfer_leader(second, LOST[0])?;
+    let others = (0..5).filter(|node| !holders.contains(node));
+    let (add, remove) = (Vec::new(), others.map(|node| StoreId(node as u64 + 1)).collect());
+    stage.world.wish(LOST[0], second, Manage::Change { add, remove });
+    stage.world.await_held_by(second, holders, 10 * SECOND)?;
+    stage.pass(1_000)?;
+
+    let finish = stage.detain(|passing| asks(passing, Question) || asks(passing, Finish));
+    stage.check(B, AT_SECOND, "[1 1]")?;
+    stage.pass(20)?;
+    let decide = stage.detain(move |passing| is_raft_of(passing, second));
+    stage.send(B, "mset {a}x 1 {c}x 1");
+    stage.pass(50)?;
+    for node in LOST {
+        stage.world.crash(node);
+        stage.world.lose(node);
+    }
+    stage.lose(finish);
+    stage.lose(decide);
+    stage.pass(2_000)?;
+    stage.check(B, "mset {a}y 1 {c}y 1", "OK")?;
+    let reads = ["get a", "get {c}x"].map(|read| stage.send(A, read));
+    stage.pass(500)?;
+    expect(
+        &format!("{:?}", reads.map(|read| stage.is_answered(read))),
+        "[false, false]",
+    )?;
+
+    let world = &mut stage.world;
+    world.wait_until("the losses are known", 60 * SECOND, |world| {
+        matches!(world.losses(&LOST), Some(Ok(_)))
+    })?;
+    let losses = world.losses(&LOST).unwrap().unwrap();
+    let recoveries = Vec::from_iter(losses.into_iter().filter_map(|loss| loss.recovery));
+    assert_eq!(Vec::from_iter(recoveries.iter().map(|of| of.shard.0)), [second]);
+    let keeper = recoveries[0].store.0 as usize - 1;
+    if recoveries[0].left.is_none() {
+        world.give_up_all(second);
+    }
+    let operator = world.client("operator");
+    assert!(world.recover(operator, &LOST, recoveries)?.is_done());
+    world.wait_until("every shard is led again", 60 * SECOND, |world| {
+        world.followed_leader(second) == Some(keeper)
+    })?;
+
+    stage.pass(3_000)?;
+    stage.check(A, "mget a c", kept)?;
+    stage.check(A, "mget {a}x {c}x", "[nil nil] | [1 1]")?;
+    // This needs every lock of every shard.
+    stage.check(A, "multi; get b; flushdb; exec", "[nil OK]")?;
+    let log_end = |stage: &Stage| stage.world.replica(keeper, second).unwrap().last;
+    for node in [A, B, COORDINATOR] {
+        let before = log_end(&stage);
+        stage.check(node, AT_SECOND, &format!("[{0} {0}]", node + 1))?;
+        assert!(
+            log_end(&stage) > before,
+            "a recovered coordinator gets transactions"
+        );
+        stage.pass(200)?;
+    }
+    Ok(())
 }
 
 /// The second coordinator begins a batch on `a` whenever the last one has ended, with its Finish right before the next
