@@ -287,7 +287,8 @@ fn seeds(options: &Options, suite: &str) -> u64 {
         "batches" => 2 * batches::all().len() as u64,
         "holds" => store_scenes().len() as u64,
         "key-spaces" => 64,
-        "locks" | "one-phase" => 12,
+        "locks" => 12,
+        "one-phase" => 14,
         "merges" => 4 * merges::SCENES.len() as u64,
         _ => 400,
     })

@@ -77,7 +77,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         area: "ordered keys",
         name: "one-phase-repeat-conflicts",
         breaks: "D4: a repeated one-phase commit is refused although it has committed",
-        suite: "ordered",
+        suite: "one-phase",
         check: "a transaction ends as its client is told",
         file: "crates/models/ordered/src/lib.rs",
         original: "if `write.check().is_ok()` =>",

@@ -14,6 +14,7 @@ scenes! {
     large_transactions_delay_only_their_keys
     a_far_shard_delays_only_those_who_need_it
     a_slow_script_does_not_keep_the_others_of_its_batch
+    a_script_shares_no_batch_with_unrelated_commands
 }
 
 const TRIPS_MAX: u64 = 8;
@@ -156,5 +157,25 @@ fn a_slow_script_does_not_keep_the_others_of_its_batch(seed: u64) -> Played {
         &format!("{} s", (stage.world.now_us() - began_us) / SECOND),
         "0 s",
     )?;
+    stage.end()
+}
+
+/// Both come in one turn of the coordinator, which cannot know yet whether the script is slow.
+fn a_script_shares_no_batch_with_unrelated_commands(seed: u64) -> Played {
+    let mut stage = delayed(seed, 1)?;
+    let script = "return~redis.call('set','a',1)";
+    stage.ask(COORDINATOR, &format!("script load {script}"))?;
+    let committed = |stage: &Stage| stage.world.counters(COORDINATOR).unwrap().batches_committed;
+    for (command, batches) in [
+        ("mset a 1 b 1".into(), "1"),
+        (format!("eval {script} 2 a b"), "2"),
+    ] {
+        stage.world.run_for(10 * TRIP_US)?;
+        let before = committed(&stage);
+        for sent in [command.as_str(), "mset c 1 f 1"].map(|command| stage.send(COORDINATOR, command)) {
+            expect(&stage.reply(sent)?, "OK")?;
+        }
+        expect(&(committed(&stage) - before).to_string(), batches)?;
+    }
     stage.end()
 }

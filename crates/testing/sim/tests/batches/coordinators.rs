@@ -4,7 +4,7 @@
 //! those on `b` or `f`.
 
 use quorate_proto::{CLUSTER_VERSION_MAX, Feature, ForwardBody, Manage, PeerMessage, Query};
-use quorate_sim::script::BatchStep::{Finish, Prepare, Question};
+use quorate_sim::script::BatchStep::{Finish, LockSlots, Prepare, Question};
 use quorate_sim::script::{MessageKind, Passing};
 use quorate_sim::{SECOND, Setup, TransactionPlan, UpgradePlan, Violation, World};
 use quorate_storage::StoreId;
@@ -15,6 +15,7 @@ use super::stage::{A, B, COORDINATOR, INCREMENT, Stage, asks, expect, is_raft_of
 scenes! {
     a_transaction_that_meets_another_coordinator_only_waits
     a_later_transaction_follows_one_that_was_sent_back
+    a_later_transaction_follows_one_on_other_keys
     attempts_at_two_coordinators_run_once
     commands_on_all_keys_wait_for_every_coordinator
     a_lost_coordinator_stops_only_the_keys_that_it_has_prepared
@@ -82,6 +83,19 @@ fn a_later_transaction_follows_one_that_was_sent_back(seed: u64) -> Played {
         expect(&stage.replies(later)?.join(" "), "OK OK")?;
         stage.check(A, "get c", "later")?;
     }
+    stage.end()
+}
+
+/// Both transactions are of one connection, and the later one does not need the shard that is late.
+fn a_later_transaction_follows_one_on_other_keys(seed: u64) -> Played {
+    let mut stage = Stage::new(seed)?;
+    let (earlier, lock) = stage.stop_at(LockSlots, "mset a 1 b 1")?;
+    let later = stage.send_more(earlier, "mset {a}x 1 c 1");
+    stage.pass(30)?;
+    let seen = [stage.ask(B, "get c")?, stage.ask(B, "get b")?];
+    expect(&seen.join(" "), "nil nil | nil 1 | 1 1")?;
+    stage.deliver(lock);
+    expect(&stage.replies(later)?.join(" "), "OK OK")?;
     stage.end()
 }
 

@@ -19,6 +19,7 @@ type Played = Result<(), Violation>;
 
 scene_tests!(
     later_requests_see_the_commit,
+    a_repeated_commit_gets_its_first_answer,
     a_commit_loses_its_leader,
     a_commit_meets_a_split,
     reads_go_on_without_the_oracle,
@@ -46,6 +47,19 @@ fn new_timestamp() -> ForwardBody {
 fn get(ts: u64, n: u64) -> ForwardBody {
     let (at, keys) = (ts.into(), vec![key(n)]);
     OrderedRead::Get { at, keys }.into()
+}
+
+fn commit_of(start_ts: u64, keys: &[u64]) -> ForwardBody {
+    let put = |n: &u64| Mutation::new(key(*n), Change::Put(key(*n)));
+    let prewrite = Prewrite {
+        start_ts,
+        primary: key(keys[0]),
+        ttl_ms: 1000,
+        for_update_ts: 0,
+        options: LockOptions::default(),
+        mutations: keys.iter().map(put).collect(),
+    };
+    OrderedWrite::CommitInOnePhase(prewrite.into()).into()
 }
 
 fn int(answer: Option<Answer>) -> Option<u64> {
@@ -91,17 +105,8 @@ impl Scene {
 
     /// Sends a commit of these keys, and returns it with a timestamp that the oracle has given out after the commit's.
     fn commit(&mut self, keys: &[u64]) -> Result<(RequestId, u64), Violation> {
-        let put = |n: &u64| Mutation::new(key(*n), Change::Put(key(*n)));
-        let prewrite = Prewrite {
-            start_ts: self.timestamp()?,
-            primary: key(keys[0]),
-            ttl_ms: 1000,
-            for_update_ts: 0,
-            options: LockOptions::default(),
-            mutations: keys.iter().map(put).collect(),
-        };
-        let call = OrderedWrite::CommitInOnePhase(prewrite.into());
-        let id = send(&mut self.world, self.leader, call.into());
+        let call = commit_of(self.timestamp()?, keys);
+        let id = send(&mut self.world, self.leader, call);
         self.world.run_for(10 * MILLISECOND)?;
         Ok((id, self.timestamp()?))
     }
@@ -192,6 +197,27 @@ fn later_requests_see_the_commit(seed: u64) -> Played {
         assert!(scene.commit_ts(commit)? < ts);
         scene.world.unfilter(filter);
         scene.world.run_for(SECOND / 2)?;
+    }
+    close(scene.world)
+}
+
+/// The client has lost the answer. It asks again at once, and after a split has divided its keys.
+fn a_repeated_commit_gets_its_first_answer(seed: u64) -> Played {
+    let mut scene = Scene::new(seed)?;
+    let call = commit_of(scene.timestamp()?, &[1, 6]);
+    let first = send(&mut scene.world, scene.leader, call.clone());
+    let committed = Answer::from(OrderedAnswer::Status(TxnStatus::Committed(
+        scene.commit_ts(first)?,
+    )));
+    for is_split in [false, true] {
+        if is_split {
+            assert_eq!(ask(&mut scene.world, scene.leader, split(Txn, 5))?, Answer::Ok);
+        }
+        let answer = ask(&mut scene.world, scene.follower, call.clone())?;
+        assert!(
+            answer == committed,
+            "a transaction ends as its client is told\n{answer:?}"
+        );
     }
     close(scene.world)
 }
