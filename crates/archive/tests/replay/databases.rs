@@ -38,13 +38,7 @@ fn a_restore_has_each_key_of_a_moving_database() {
         world.round();
         // One checkpoint has a part of the copy, and one has both shards.
         if step == 28 || step == 55 {
-            let first = world.end_piece();
-            world
-                .known_shards()
-                .into_iter()
-                .for_each(|shard| world.read_base(shard));
-            world.round();
-            world.end_checkpoint(first);
+            world.checkpoint();
         }
     }
     let archive = world.store();

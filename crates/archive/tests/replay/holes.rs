@@ -27,17 +27,6 @@ fn count(world: &mut World) -> u64 {
     time_ms
 }
 
-/// Takes new bases of all shards, and returns the first time that they can restore.
-fn checkpoint(world: &mut World) -> u64 {
-    let first = world.end_piece();
-    world
-        .known_shards()
-        .into_iter()
-        .for_each(|shard| world.read_base(shard));
-    world.round();
-    world.end_checkpoint(first)
-}
-
 #[track_caller]
 fn counted(archive: &Stored, time_ms: u64) -> String {
     archive.restore(time_ms).unwrap().redis["n"].clone()
@@ -94,7 +83,7 @@ fn lost_entries_leave_a_hole_until_the_next_checkpoint() {
             .records
             .extend(is_recorded.then_some(ArchiveRecord::Break { shard }));
         let within_ms = count(&mut world);
-        let from_ms = checkpoint(&mut world);
+        let from_ms = world.checkpoint();
         let (after_ms, archive) = (count(&mut world), world.store());
 
         let refused = refusal(&archive, within_ms);
@@ -117,7 +106,7 @@ fn lost_entries_leave_a_hole_until_the_next_checkpoint() {
 fn no_missing_or_damaged_file_gives_a_wrong_restore() {
     let mut world = World::new();
     let mut times = vec![count(&mut world), count(&mut world)];
-    checkpoint(&mut world);
+    world.checkpoint();
     times.extend([count(&mut world), count(&mut world)]);
     let (archive, mut refusals) = (world.store(), 0);
     for file in files(archive.directory.path()) {

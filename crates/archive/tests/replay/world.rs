@@ -341,6 +341,16 @@ impl World {
         self.pieces.len() as u64 + 1
     }
 
+    /// Takes new bases of all shards, and returns the first time that they can restore.
+    pub(crate) fn checkpoint(&mut self) -> u64 {
+        let first = self.end_piece();
+        for shard in self.known_shards() {
+            self.read_base(shard);
+        }
+        self.round();
+        self.end_checkpoint(first)
+    }
+
     /// Ends a checkpoint, whose bases were all read before the last round. Returns its first time.
     pub(crate) fn end_checkpoint(&mut self, first: u64) -> u64 {
         let (_, from_ms) = *self.rounds.last().unwrap();
