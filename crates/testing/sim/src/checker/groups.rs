@@ -11,7 +11,7 @@ use bytes::Bytes;
 use quorate_proto::{Answer, ForwardBody, Op, Run};
 
 use quorate_store::kv::commands::FINGERPRINT;
-use quorate_store::kv::watches;
+use quorate_store::kv::{dedicated, watches};
 use quorate_store::{ClientOutcome, RequestId};
 
 use super::runs::{DATABASES_GROUP, brief, on_group, replies, run_of};
@@ -307,16 +307,29 @@ fn database_of(operation: &Operation) -> u8 {
     }
 }
 
+/// Whether an operation has selected a database, or names it in a MOVE, COPY or SWAPDB.
+fn uses_database(operation: &Operation, database: u8) -> bool {
+    let Command::Run(run) = &operation.command else {
+        return false;
+    };
+    let sent = Run {
+        commands: run.commands.clone(),
+        ..Run::default()
+    };
+    run.database == database || dedicated::pairs_of(run.database, &sent).any(|pair| pair.contains(&database))
+}
+
 /// Converts the operations to the model's time. A read comes after all writes that were answered before it was sent,
 /// and before all writes that were applied after it was answered.
 ///
-/// From `moved_ns` on the databases are in different logs, which have no common order. So the answer to a write in one
-/// database says nothing about the writes before it in another.
+/// From `moved_ns` on the databases are in different logs, and the order of two logs' writes is only that of the simulator's
+/// clock. So a read then follows only the answered writes that use its database. That is all that clients are promised: no
+/// write here spans two logs, and a history is linearizable if that of each log is.
 fn by_position(writes: Writes, reads: &[&Operation], moved_ns: u64) -> Vec<Operation> {
     let due_in = |database| {
         let mut due = vec![u64::MAX; writes.len() + 1];
         for (at, (applied_ns, write)) in writes.iter().enumerate().rev() {
-            let counts = *applied_ns < moved_ns || database_of(write) == database;
+            let counts = *applied_ns < moved_ns || uses_database(write, database);
             due[at] = due[at + 1].min(write.ended().filter(|_| counts).unwrap_or(u64::MAX));
         }
         due
@@ -433,6 +446,35 @@ mod tests {
         assert_eq!(broken(None, &[35], 1), None);
         assert_eq!(broken(None, &[45], 1), Some(MODEL));
         assert_eq!(broken(None, &[], 1), Some(MODEL));
+    }
+
+    #[test]
+    fn after_a_move_a_read_follows_the_answered_writes_that_use_its_database() {
+        let operation = |database, words: &[&'static str], invoked: u64| Operation {
+            command: Command::Run(Box::new(model::Run {
+                database,
+                commands: run(words, 0).commands,
+                only_if: Vec::new(),
+            })),
+            invoked,
+            outcome: Outcome::Done {
+                at: invoked + 10,
+                answer: model::Answer::Done,
+            },
+            ..flush_all()
+        };
+        let read = operation(2, &["get", "k"], 30);
+        for (database, words, position) in [
+            (2, &["incr", "k"][..], 1),
+            (3, &["move", "k", "2"], 1),
+            (1, &["swapdb", "2", "3"], 1),
+            (3, &["incr", "k"], 0),
+            (3, &["move", "k", "4"], 0),
+        ] {
+            let writes = vec![(15, operation(database, words, 10))];
+            let earliest = by_position(writes, &[&read], 0)[0].invoked >> TIME_BITS;
+            assert_eq!(earliest, position, "{words:?} in {database}");
+        }
     }
 
     #[test]
