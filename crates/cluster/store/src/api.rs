@@ -37,10 +37,11 @@ pub(crate) enum Requester {
     CodeCache,
     Timestamps,
     OnePhase,
+    CodeFetches,
 }
 
 impl Requester {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::ControllerClient,
         Self::Collector,
         Self::InDoubt,
@@ -50,6 +51,7 @@ impl Requester {
         Self::CodeCache,
         Self::Timestamps,
         Self::OnePhase,
+        Self::CodeFetches,
     ];
     const IDS_EACH: u64 = 1 << 28;
 
@@ -223,7 +225,7 @@ pub enum Refusal {
     /// The request was not sent, because it depends on an earlier write that is not known to be applied (Q1).
     #[error("an earlier write of the pipeline has failed")]
     EarlierFailed,
-    /// The request needs more than its shard has: keys, a database or stored code. The coordinator can run it (Q3).
+    /// The request needs more than its shard has: keys or a database. The coordinator can run it (Q3).
     #[error("the request needs data of another shard")]
     LeavesSlot,
     /// Too many requests under way.

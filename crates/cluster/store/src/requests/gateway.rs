@@ -16,6 +16,7 @@ use quorate_proto::{
 };
 use quorate_storage::{ShardId, StoreId};
 
+use super::code_fetches::CodeFetches;
 use super::follower_choice::follower_for;
 use super::ordering_queues::{OrderingQueues, Verdict};
 use super::own_sessions::OwnSessions;
@@ -23,6 +24,7 @@ use super::spread;
 use crate::api::{ClientOutcome, ClientRequest, Refusal, RequestId, RouteMode};
 use crate::host::Host;
 use crate::model;
+use crate::model::unsplittables::CodeObstacle;
 use crate::pending::routed::{AnswerLimit, OrderingQueueKey, Routed, Ticket};
 use crate::pending::waiters::Waiter;
 use crate::shards::Shards;
@@ -97,6 +99,7 @@ pub(crate) struct Requests {
     /// Orders each connection's requests, and holds those that are waiting.
     pub(super) queues: OrderingQueues,
     pub(super) own: OwnSessions,
+    code_fetches: CodeFetches,
 }
 
 impl Requests {
@@ -110,6 +113,7 @@ impl Requests {
             early: BTreeMap::new(),
             queues: OrderingQueues::default(),
             own: OwnSessions::new([seed.wrapping_add(worker.number as u64), process, store.0]),
+            code_fetches: CodeFetches::default(),
         }
     }
 
@@ -296,6 +300,12 @@ impl Requests {
             self.queues.examined(ticket.ordering_queue);
             return None;
         }
+        if shards.has_dedicated_databases()
+            && shards.dedicated_place(&routed.request.body).is_some()
+            && let Some(obstacle) = CodeObstacle::of(&routed.request.body)
+        {
+            return self.hold_back(host, shards, times, *routed, obstacle);
+        }
         if ticket.settles && !host.knows(Feature::CrossShard) {
             model::unsplittables::ask_as_before(&mut routed.request.body);
         }
@@ -327,6 +337,38 @@ impl Requests {
         }
         self.forward(host, shards, times, (place, to), in_order, routed);
         None
+    }
+
+    /// I7: keeps a request from a dedicated shard, because it was made for the shard that stores scripts and functions.
+    /// Returns the read of its code if a replica of this worker is to take that.
+    #[cold]
+    fn hold_back(
+        &mut self,
+        host: &mut Host,
+        shards: &Shards,
+        times: Times,
+        mut routed: Routed,
+        obstacle: CodeObstacle,
+    ) -> Option<ForLeader> {
+        let queue = routed.ticket().ordering_queue;
+        if let CodeObstacle::Lacks(code) = obstacle {
+            self.queues.await_code(routed);
+            let read = self.code_fetches.begin(code, queue, self.last_order);
+            return self.arrive(host, shards, times, read, AnswerLimit::Any);
+        }
+        // An earlier attempt may have run before the database moved.
+        if routed.settle() {
+            self.queues.wait(routed);
+        } else {
+            self.end_waiting(host, &routed, Refusal::ShardSplit);
+            self.queues.examined(queue);
+        }
+        None
+    }
+
+    /// Takes the outcome of a read that [`Self::hold_back`] has made.
+    pub(crate) fn code_fetched(&mut self, shards: &Shards, id: RequestId, outcome: &ClientOutcome) {
+        self.code_fetches.ended(&mut self.queues, shards, id, outcome);
     }
 
     /// Forwards a request to another store, or to another worker of this one.

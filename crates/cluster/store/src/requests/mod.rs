@@ -8,12 +8,14 @@
 //! | `attempts` | answers or retries a request when an attempt ends |
 //! | `waiting` | resumes or times out waiting requests |
 //! | `deferring` | backpressure for reads with large answers |
+//! | `code_fetches` | fetches the code of a script whose database has just moved |
 //! | `follower_choice`, `followers` | follower reads, with fallback to the leader |
 //! | `own_sessions` | the sessions that make forwarded writes safe to retry (S6) |
 //!
 //! Codes such as S6 name rules in `docs/internals/rules.md`.
 
 mod attempts;
+mod code_fetches;
 mod deferring;
 mod follower_choice;
 mod followers;

@@ -88,6 +88,10 @@ pub(crate) enum Verdict {
 /// Invariants: `waiting` is sorted by [`Routed::sort_key`], and no request with an order above `newest` is in flight,
 /// except questions.
 #[derive(Debug)]
+#[allow(
+    clippy::struct_excessive_bools,
+    reason = "they are independent reasons to wait"
+)]
 pub(crate) struct OrderingQueue {
     waiting: VecDeque<Routed>,
     reads: u32,
@@ -116,6 +120,8 @@ pub(crate) struct OrderingQueue {
     has_met_conflict: bool,
     /// The database whose dedicated shard has the requests in flight, if any.
     dedicated: Option<u8>,
+    /// Set while the code of a waiting script is being fetched; see `code_fetches`.
+    awaits_code: bool,
 }
 
 impl OrderingQueue {
@@ -136,6 +142,7 @@ impl OrderingQueue {
             coordinator: 0,
             has_met_conflict: false,
             dedicated: None,
+            awaits_code: false,
         }
     }
 
@@ -254,7 +261,7 @@ impl OrderingQueues {
         key: OrderingQueueKey,
         to: Option<StoreId>,
     ) -> Option<(Routed, Verdict)> {
-        let queue = self.queues.get_mut(&key)?;
+        let queue = self.queues.get_mut(&key).filter(|queue| !queue.awaits_code)?;
         let first = queue
             .waiting
             .front()

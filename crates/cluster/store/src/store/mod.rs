@@ -385,6 +385,7 @@ impl Store {
                     })?;
                 }
                 Requester::CodeCache => self.services.code_cache.renewed(reply.0, &reply.1),
+                Requester::CodeFetches => self.requests.code_fetched(shards, reply.0, &reply.1),
                 Requester::Timestamps => {
                     let requests = self.timestamps.answered(host, shards, times, reply.0, &reply.1);
                     self.route_all(times, requests)?;

@@ -55,10 +55,9 @@ impl<'a> ScriptCall<'a> {
     /// be in the shard that stores it.
     pub const EXPECTS_STORED_CODE: u8 = 8;
 
-    /// Whether the call has no source although its code may exist.
-    pub(super) fn expects_stored_code(&self) -> bool {
-        let flags = self.caller.first().copied().unwrap_or(0);
-        self.source.is_none() && flags & Self::EXPECTS_STORED_CODE != 0
+    /// Whether the call has the flag [`Self::EXPECTS_STORED_CODE`].
+    pub(crate) fn expects_stored_code(&self) -> bool {
+        (self.caller.first()).is_some_and(|flags| flags & Self::EXPECTS_STORED_CODE != 0)
     }
 
     /// Decodes a call from a command; `None` for any other command.

@@ -325,12 +325,6 @@ fn script(
     has_texts: bool,
     runner: &mut dyn Runner,
 ) -> Result<Result<Reply, Vec<u8>>, Stop> {
-    if !has_texts && call.expects_stored_code() && !shard.keys.spans_shards {
-        // The database has moved to this shard since the call was sent. The coordinator can find the code
-        // (I7 in `docs/internals/rules.md`).
-        shard.leave();
-        return Ok(Err(Vec::new()));
-    }
     // A read stores no text, and runs the code by which its node has found it to be read-only.
     let is_read = shard.reading.is_some();
     let has_texts = has_texts && !(is_read && call.source.is_some());

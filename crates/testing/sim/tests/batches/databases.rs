@@ -3,11 +3,13 @@
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 
-use quorate_sim::script::{BatchStep, MILLISECOND};
+use quorate_proto::Manage;
+use quorate_sim::script::{BatchStep, MILLISECOND, Verdict};
 use quorate_sim::{SECOND, Setup, Violation, World};
+use quorate_storage::ShardId;
 
 use super::Played;
-use super::stage::{A, B, COORDINATOR, SHARD_B, Stage, asks, expect};
+use super::stage::{A, B, COORDINATOR, SHARD_B, Stage, asks, expect, is_raft_of};
 
 scenes! {
     commands_between_databases_work_across_shards
@@ -15,8 +17,10 @@ scenes! {
     a_pipeline_keeps_its_order_across_shards
     clients_of_a_moving_database_see_no_error
     a_move_survives_a_fault_at_each_step
-    a_snapshot_has_the_copy
-    a_stored_script_stays_known_while_its_database_moves
+    a_snapshot_and_a_restart_keep_the_copy
+    stored_code_stays_known_while_its_database_moves
+    a_transaction_may_begin_before_its_database_moves
+    a_move_and_a_merge_both_end_wherever_they_meet
 }
 
 /// The shard of slot 0, which has the databases at first.
@@ -48,6 +52,15 @@ fn shard_of(world: &World, database: u8) -> Option<u64> {
         .map(|replica| replica.shard.0)
 }
 
+/// The shard whose first hash slot this is.
+fn shard_from(world: &World, slot: u16) -> Option<u64> {
+    let replicas = (0..world.node_count()).flat_map(|node| world.status(node));
+    replicas
+        .filter(|replica| replica.span.has_hash_slots() && replica.span.slots().start == slot)
+        .map(|replica| replica.shard.0)
+        .find(|shard| world.shards().contains(shard))
+}
+
 impl Stage {
     fn begin_move(&mut self, database: u8) -> Played {
         self.send(A, &format!("quorate split database {database}"));
@@ -60,6 +73,8 @@ impl Stage {
             shard_of(world, database).is_some()
         })?;
         let shard = shard_of(&self.world, database).unwrap();
+        // The rows as the split has left them, before a sweep removes what is marked as garbage.
+        self.compare(shard)?;
         self.world.await_leader(shard)?;
         self.pass(200)?;
         self.compare(shard)?;
@@ -74,6 +89,28 @@ impl Stage {
     /// Has the oracles check the rows of a shard's replicas.
     fn compare(&mut self, shard: u64) -> Played {
         (0..self.world.node_count()).try_for_each(|node| self.world.content(node, shard).map(drop))
+    }
+
+    /// Compares the replicas of a shard whose log keeps growing, and so often that they are seen at equal positions.
+    fn compare_for_some_steps(&mut self, shard: u64) -> Played {
+        for _ in 0..20 {
+            self.compare(shard)?;
+            self.pass(5)?;
+        }
+        Ok(())
+    }
+
+    /// Stores a script and a function `bump` that count up their key, and a script and a function `peek` that only read.
+    /// Returns the digests of the scripts.
+    fn store_code(&mut self) -> Result<[String; 2], Violation> {
+        let library = "#!lua~name=library\n\
+            redis.register_function('bump',function(keys)~return~redis.call('incr',keys[1])~end)\n\
+            redis.register_function{function_name='peek',callback=function()~return~'seen'~end,flags={'no-writes'}}";
+        self.check(A, &format!("function load {library}"), "library")?;
+        Ok([
+            self.ask(A, "script load return~redis.call('incr',KEYS[1])")?,
+            self.ask(A, "script load return~'seen'")?,
+        ])
     }
 
     /// Repeats commands, through one node after the other, until the last one's reply is no error of the cluster.
@@ -206,6 +243,9 @@ fn writes_during_the_copy_reach_the_new_shard(seed: u64) -> Played {
         ("swapdb 1 2", "OK"),
         ("swapdb 1 2", "OK"),
         ("select 1; del 2", "1"),
+        // No key of the copy refers to this value any more, unlike to `h`, whose database was copied during the swap.
+        (&format!("select 1; sadd gone {} a", long()), "2"),
+        ("select 1; move gone 3", "1"),
     ] {
         stage.check(A, commands, reply)?;
         stage.pass(seed % 3 * 20)?;
@@ -332,19 +372,26 @@ fn a_move_survives_a_fault_at_each_step(seed: u64) -> Played {
     stage.end()
 }
 
-fn a_snapshot_has_the_copy(seed: u64) -> Played {
+fn a_snapshot_and_a_restart_keep_the_copy(seed: u64) -> Played {
     let mut stage = stage(Setup::new(3).log_entries(8), seed)?;
     stage.world.transfer_leader(HOME, B)?;
     // The controller gives out no ids, so the shard cannot split yet.
     let ids = stage.slow_commits(0, 60_000);
     stage.world.crash(COORDINATOR);
     stage.begin_move(1)?;
+    stage.pass(300)?;
+    // The copy keeps this value as garbage. So a replica that has lost its copy cannot make an equal one.
+    expect(&stage.insist("select 1; move h 2")?, "1")?;
     for length in 22..50 {
         expect(&stage.insist("select 1; rpush l 0")?, &length.to_string())?;
         stage.pass(20)?;
     }
     stage.world.start_all();
     stage.pass(1_000)?;
+    stage.compare_for_some_steps(HOME)?;
+    stage.world.crash(COORDINATOR);
+    stage.world.start_all();
+    stage.compare_for_some_steps(HOME)?;
     assert_eq!(shard_of(&stage.world, 1), None);
     stage.world.unfilter(ids);
     let shard = stage.end_move(1)?;
@@ -354,36 +401,135 @@ fn a_snapshot_has_the_copy(seed: u64) -> Played {
     stage.end()
 }
 
-/// Calls are sent so often that some were meant for the shard of slot 0, and reach the new one. Once any database has a
-/// dedicated shard, the node keeps such a call and sends it to the coordinator.
-fn a_stored_script_stays_known_while_its_database_moves(seed: u64) -> Played {
+/// Calls are sent so often that some were made for the shard of slot 0, and have to go to the new one. At the second move
+/// the nodes already expect that a script may need the coordinator.
+fn stored_code_stays_known_while_its_database_moves(seed: u64) -> Played {
     let mut stage = stage(Setup::new(3), seed)?;
-    let digest = stage.ask(A, "script load return~redis.call('incr','calls')")?;
+    let [bump, peek] = stage.store_code()?;
     for database in [1, 2] {
-        let commands = format!("select {database}; multi; incr before; evalsha {digest} 0; exec");
         let slow = stage.slow_commits(HOME, 8);
+        let late = stage.world.filter(|passing| match passing.to {
+            A if is_raft_of(passing, HOME) => Verdict::Delay(20 * MILLISECOND),
+            _ => Verdict::Pass,
+        });
         stage.begin_move(database)?;
-        let mut sent = Vec::new();
-        while shard_of(&stage.world, database).is_none() {
-            sent.push(stage.send(sent.len() % 3, &commands));
-            stage.world.run_for(6 * MILLISECOND)?;
-            assert!(sent.len() < 500, "the move ends under calls");
+        let (mut sent, mut rounds_left) = (Vec::new(), 2);
+        while rounds_left > 0 {
+            let nth = sent.len();
+            let pipeline = |key: char| {
+                format!(
+                    "evalsha {bump} 1 {key}{nth}; incr {key}{nth}; fcall bump 1 {key}{nth}; getdel {key}{nth}"
+                )
+            };
+            for (node, commands, replies) in [
+                (A, pipeline('a'), "1 2 3 3"),
+                (B, pipeline('b'), "1 2 3 3"),
+                (A, format!("multi; {}; exec", pipeline('c')), "[1 2 3 3]"),
+                (A, format!("evalsha_ro {peek} 0"), "seen"),
+                (A, "fcall_ro peek 0".to_owned(), "seen"),
+            ] {
+                let commands = format!("select {database}; {commands}");
+                sent.push((stage.send(node, &commands), replies));
+            }
+            stage.pass(8)?;
+            rounds_left -= u8::from(shard_of(&stage.world, database).is_some());
+            assert!(nth < 1_000, "the move ends under calls");
         }
         stage.world.unfilter(slow);
+        stage.world.unfilter(late);
         stage.end_move(database)?;
-        let mut ran = 0;
-        for sent in sent {
-            let reply = stage.reply(sent)?;
-            if database == 2 || !reply.starts_with("NOTAPPLIED") {
-                // Both counters have the same value.
-                let count = String::from_iter(reply.chars().skip(1).take_while(char::is_ascii_digit));
-                expect(&reply, &format!("[{count} {count}]"))?;
-                ran += 1;
-            }
+        for (sent, expected) in sent {
+            let mut replies = stage.replies(sent)?;
+            replies.retain(|reply| reply != "OK" && reply != "QUEUED");
+            expect(&replies.join(" "), expected)?;
         }
-        stage.check(A, &commands, &format!("[{0} {0}]", ran + 1))?;
-        let unknown = stage.ask(A, &format!("select {database}; evalsha {:040} 0", 0))?;
-        expect(&unknown, "NOSCRIPT…")?;
     }
     stage.end()
+}
+
+/// These commands are queued for the shard of slot 0, and EXEC sends them to the new one.
+fn a_transaction_may_begin_before_its_database_moves(seed: u64) -> Played {
+    let mut stage = stage(Setup::new(3), seed)?;
+    let [bump, _] = stage.store_code()?;
+    let mut open = Vec::new();
+    for (commands, reply) in [
+        (format!("evalsha {bump} 1 n; fcall bump 1 n"), "[1 2]"),
+        (format!("evalsha {:040} 0", 0), "[NOSCRIPT…"),
+        ("fcall missing 0".to_owned(), "[ERR Function not found…"),
+        // The dedicated shard would acknowledge the script, and store it nowhere.
+        ("script load return~7; incr n".to_owned(), "NOTAPPLIED…"),
+    ] {
+        let sent = stage.send(open.len() % 3, &format!("select 1; multi; {commands}"));
+        stage.reply(sent)?;
+        open.push((sent, reply));
+    }
+    stage.dedicate(1)?;
+    for (sent, reply) in open {
+        let sent = stage.send_more(sent, "exec");
+        expect(&stage.reply(sent)?, reply)?;
+    }
+    stage.check(A, "select 1; get n", "2")?;
+    stage.end()
+}
+
+/// One move for each tick at which an operator may order a merge of the shard of slot 0: from before the move is asked for
+/// until it has ended. A client appends to the database all the time.
+fn a_move_and_a_merge_both_end_wherever_they_meet(seed: u64) -> Played {
+    const BORDER: u16 = 100;
+    const TICK_MS: u64 = 20;
+    const MOVE_TICK: u16 = 3;
+    let mut stage = Stage::of(Setup::new(3).work_rows(2), seed)?;
+    let mut merges_during_a_move = 0;
+    for database in 1..=15 {
+        let fill = format!("select {database}; rpush l {}{}", long(), " 0".repeat(30));
+        stage.check(A, &fill, "31")?;
+        let left = shard_from(&stage.world, 0).unwrap();
+        stage.ask(A, &format!("quorate split {left} {BORDER}"))?;
+        stage
+            .world
+            .wait_until("the shard is split", 5 * SECOND, |world| {
+                shard_from(world, BORDER).is_some()
+            })?;
+        let right = ShardId(shard_from(&stage.world, BORDER).unwrap());
+        stage.pass(100)?;
+
+        let mut pushes = stage.send(B, &format!("select {database}"));
+        let (merge_tick, mut length) = (u16::from(database) - 1, 31);
+        let (mut is_merge_last, mut is_move_last) = (false, false);
+        for tick in 0.. {
+            let is_merged = !stage.world.shards().contains(&left);
+            let is_moved = shard_of(&stage.world, database).is_some();
+            is_merge_last |= is_moved && tick <= merge_tick;
+            is_move_last |= is_merged && !is_moved;
+            if is_merged && is_moved {
+                break;
+            }
+            if tick == MOVE_TICK {
+                stage.send(A, &format!("quorate split database {database}"));
+            }
+            // The order is repeated, because it is refused while the split is in the log.
+            if tick >= merge_tick && !is_merged {
+                let is_automatic = false;
+                stage.world.wish(A, left, Manage::Merge { right, is_automatic });
+            }
+            (pushes, length) = (stage.send_more(pushes, "rpush l 1"), length + 1);
+            stage.pass(TICK_MS)?;
+            assert!(
+                tick < 500,
+                "the move of database {database} and the merge both end"
+            );
+        }
+        merges_during_a_move += u8::from(is_move_last && merge_tick > MOVE_TICK);
+
+        stage.end_move(database)?;
+        let lengths = Vec::from_iter((32..=length).map(|length: u32| length.to_string()));
+        expect(&stage.replies(pushes)?[1..].join(" "), &lengths.join(" "))?;
+        stage.check(A, &format!("select {database}; llen l"), &length.to_string())?;
+        stage.compare(shard_from(&stage.world, 0).unwrap())?;
+        if is_merge_last {
+            assert!(merges_during_a_move > 0, "a merged shard has gone on with a move");
+            return stage.end();
+        }
+    }
+    panic!("no move has ended before its merge was ordered")
 }

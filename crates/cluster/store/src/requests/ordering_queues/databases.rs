@@ -40,6 +40,21 @@ impl OrderingQueues {
             queue.choose_database(shards.dedicated_database(&first.request.body));
         }
     }
+
+    /// Adds a waiting request, and sends nothing of its queue until [`Self::stop_awaiting_code`].
+    pub(crate) fn await_code(&mut self, routed: Routed) {
+        self.get_or_create(routed.ticket().ordering_queue).awaits_code = true;
+        self.wait(routed);
+    }
+
+    /// Lets a queue go on when it is next released. Returns its waiting requests.
+    pub(crate) fn stop_awaiting_code(&mut self, key: OrderingQueueKey) -> impl Iterator<Item = &mut Routed> {
+        let waiting = self.queues.get_mut(&key).map(|queue| {
+            queue.awaits_code = false;
+            &mut queue.waiting
+        });
+        waiting.into_iter().flatten()
+    }
 }
 
 impl OrderingQueue {
