@@ -35,6 +35,8 @@ impl Replica {
         let descriptor = &self.descriptor;
         (self.applied.term, self.applied.index) == (self.raft.term(), self.last_taken())
             && self.model.is_idle()
+            // The first coordinator takes all transactions of a quiet cluster, which would otherwise wake it each time.
+            && descriptor.span.coordinator_number() != Some(0)
             && !self.is_guarded()
             && !self.has_writes()
             && self

@@ -26,7 +26,7 @@ scenes! {
     prefetched_elements_do_not_count_before_their_key_is_locked
     batches_are_in_flight_when_the_version_switches
     coordinators_come_with_the_load_and_share_it
-    idle_coordinators_hibernate_and_wake_for_their_transactions
+    a_further_coordinator_hibernates_and_wakes_for_its_transactions
     a_hibernating_coordinator_is_replaced_and_its_decision_holds
 }
 
@@ -385,17 +385,16 @@ fn await_sleep(stage: &mut Stage, shard: u64) -> Played {
     (stage.world.wait_until("idle shards sleep", 5 * SECOND, is_asleep)).map(drop)
 }
 
-fn idle_coordinators_hibernate_and_wake_for_their_transactions(seed: u64) -> Played {
+fn a_further_coordinator_hibernates_and_wakes_for_its_transactions(seed: u64) -> Played {
     let (mut stage, second) = two_coordinators(seed)?;
     let first = stage.decider;
     for (transaction, reply, asleep) in [
-        (AT_SECOND, "[1 1]", "[3, 0]"),
+        (AT_SECOND, "[1 1]", "[0, 0]"),
         (INCREMENT, "[2 1]", "[0, 3]"),
-        ("multi; get a; get c; exec", "[2 1]", "[3, 0]"),
+        ("multi; get a; get c; exec", "[2 1]", "[0, 0]"),
     ] {
-        await_sleep(&mut stage, first)?;
         await_sleep(&mut stage, second)?;
-        let raft = stage.detain(move |passing| is_raft_of(passing, first) || is_raft_of(passing, second));
+        let raft = stage.detain(move |passing| is_raft_of(passing, second));
         stage.pass(1_000)?;
         expect(&format!("{} messages", stage.lose(raft).len()), "0 messages")?;
         stage.check(B, transaction, reply)?;
