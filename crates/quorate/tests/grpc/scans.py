@@ -275,6 +275,14 @@ def each_raw_call_of_pythons_client_survives_a_stale_route():
 
 
 @check
+def a_raw_scan_of_pythons_client_survives_a_merge():
+    client = tikv_client.RawClient.connect(cluster.addresses("raw"))
+    assert client.scan(b"z", None, 999) == ROWS
+    until("the merge", lambda: cluster.attempt("MERGE", "raw", b"z050"))
+    assert client.scan(b"z", None, 999) == ROWS
+
+
+@check
 def a_raw_scan_of_a_rust_client_never_gets_a_region_error():
     options = [("grpc.primary_user_agent", "tonic/0.10.2"), ("grpc.enable_http_proxy", 0)]
     scan = grpc.insecure_channel(cluster.address("raw"), options).unary_unary("/tikvpb.Tikv/RawScan")

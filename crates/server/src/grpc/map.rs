@@ -25,7 +25,7 @@ impl MapKeeper {
         config.grpc.first()?;
         let stores = BTreeMap::from([(store.id(), reach(&AnnouncedSettings::of(config, true)))]);
         Some(Self {
-            newest: watch::Sender::new(map(store, &stores)),
+            newest: watch::Sender::new(Arc::new(map(store, &stores))),
             stores,
             routes_version: None,
         })
@@ -50,7 +50,8 @@ impl MapKeeper {
     pub(crate) fn update(&mut self, store: &Store) {
         let version = store.routes_version();
         if self.routes_version.replace(version) != Some(version) {
-            self.newest.send_replace(map(store, &self.stores));
+            let next = map(store, &self.stores).succeeding(&self.newest.borrow());
+            self.newest.send_replace(Arc::new(next));
         }
     }
 }
@@ -63,12 +64,7 @@ fn reach(announced: &AnnouncedSettings) -> Reach {
     }
 }
 
-fn map(store: &Store, stores: &BTreeMap<StoreId, Reach>) -> Arc<Map> {
+fn map(store: &Store, stores: &BTreeMap<StoreId, Reach>) -> Map {
     let regions = KeySpace::ALL.into_iter().flat_map(|space| store.regions(space));
-    Arc::new(Map::new(
-        store.cluster().0,
-        store.id(),
-        stores.clone(),
-        regions.collect(),
-    ))
+    Map::new(store.cluster().0, store.id(), stores.clone(), regions.collect())
 }

@@ -22,7 +22,7 @@ pub(super) enum Stale {
     Nothing,
     /// The call is forwarded to the leader.
     Leader,
-    /// The call also covers the regions that have been split off since the client's version.
+    /// The call also covers the keys that its raw region had at the client's version, whatever regions have them now.
     LeaderAndVersion,
 }
 
@@ -48,6 +48,12 @@ pub(super) fn keys(
             error.store_not_match = Some(details)
         }));
     }
+    let known = context.region_epoch.as_ref().map_or(0, |epoch| epoch.version);
+    if stale == Stale::LeaderAndVersion
+        && let Some(keys) = map.raw_keys_at(region_id, known)
+    {
+        return Ok(keys);
+    }
     let Some(located) = map.by_id(region_id) else {
         let details = RegionNotFound { region_id };
         return Err(Error::region("this store knows no such region", |error| {
@@ -68,7 +74,6 @@ pub(super) fn keys(
             error.not_leader = Some(details)
         }));
     }
-    let known = context.region_epoch.as_ref().map_or(0, |epoch| epoch.version);
     let version = located.region.epoch.version;
     if known == version {
         return Ok(located.keys.clone());
@@ -108,8 +113,10 @@ fn other_key_space(map: &Map, region_id: u64, has: KeySpace, wanted: KeySpace) -
 /// Where the region that begins at `start` ended when it had the version `known`. `regions` are the current ranges and
 /// versions, from that region on.
 ///
-/// A split gives both halves the next version, and regions never merge. So the regions are the leaves of a binary tree,
-/// and a version is a depth in it. Joining neighbours of equal version undoes the splits, from the last to the first.
+/// This serves the versions that the node does not remember, as after its restart. A split gives both halves the next
+/// version. So the regions are the leaves of a binary tree, and a version is a depth in it. Joining neighbours of equal
+/// version undoes the splits, from the last to the first. A merge or its rollback also raises a version, so after one
+/// the result may be too far, but never too near.
 ///
 /// `None` if the versions do not form such a tree: the map has a gap or is older than the client's, or a forced recovery
 /// has made a version jump.
