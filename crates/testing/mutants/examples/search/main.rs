@@ -64,7 +64,7 @@ mod log_set;
 mod lost_majority;
 #[path = "../../../../raft/tests/safety/member.rs"]
 mod member;
-#[path = "../../../sim/tests/lab/merges.rs"]
+#[path = "../../../sim/tests/lab/merges/mod.rs"]
 mod merges;
 #[path = "../../../sim/tests/lab/one_phase.rs"]
 #[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]

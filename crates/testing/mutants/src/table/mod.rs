@@ -60,7 +60,7 @@ mod zones;
 /// - `key-spaces`: ordered shards begin, split, move and are repaired, `crates/testing/sim/tests/lab/key_spaces.rs`
 /// - `locks`: pushed commits, rollbacks without keys and deadlocks, `crates/testing/sim/tests/lab/locks.rs`
 /// - `log`: the Raft log on a disk that loses power, `crates/replication/storage/tests/log_power_loss.rs`
-/// - `merges`: two shards merge, with a fault at each step, `crates/testing/sim/tests/lab/merges.rs`
+/// - `merges`: two shards merge, with a fault at each step, `crates/testing/sim/tests/lab/merges`
 /// - `one-phase`: late timestamps of one-phase commits, and a deposed oracle, `crates/testing/sim/tests/lab/one_phase.rs`
 /// - `recovery`: shards that lost their majority for ever, `crates/testing/sim/tests/lab/lost_majority.rs` and `left_behind.rs`
 /// - `restores`: archives of generated histories, restored to many times, `crates/archive/tests/replay`

@@ -1,12 +1,20 @@
 //! Scenarios about merges of shards (rules F in docs/internals/rules.md).
 
-use quorate_proto::ordered::OrderedWrite;
+mod races;
+
+use quorate_proto::ordered::{KeyRange, OrderedAnswer, OrderedError, OrderedRead, OrderedWrite};
 use quorate_proto::{Answer, CommandError, Feature, KeySpace, Manage, MergeBody, PeerMessage};
 use quorate_sim::script::{MILLISECOND, MessageKind, Verdict};
 use quorate_sim::{Call, Retry, SECOND, Setup, Violation, World};
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::ClientOutcome;
 
+use self::races::{
+    a_frozen_leader_serves_no_read_under_its_lease, a_merge_is_rolled_back_if_one_freeze_is_not_durable,
+    a_merge_is_rolled_back_if_one_replica_is_not_frozen,
+    a_merged_shard_has_the_counts_and_generations_of_both,
+    a_write_behind_the_freeze_runs_only_in_the_merged_shard, rows_are_not_copied_among_garbage,
+};
 use super::key_spaces;
 use super::support::{change, close};
 
@@ -63,7 +71,7 @@ fn is_any_frozen(world: &World) -> bool {
 
 /// Merges two shards, if need be in several attempts. Returns the new one.
 fn merge(world: &mut World, left: u64, right: u64) -> Result<u64, Violation> {
-    loop {
+    for _ in 0..100 {
         world.wait_until("no shard is frozen", PATIENCE_US, |world| !is_any_frozen(world))?;
         // A store has neither replica while it builds the new one.
         let is_there = |world: &World| !world.shards().contains(&left) || world.leader_of(left).is_some();
@@ -73,6 +81,18 @@ fn merge(world: &mut World, left: u64, right: u64) -> Result<u64, Violation> {
         }
         begin_merge(world, left, right)?;
     }
+    panic!("every merge of shard {left} is rolled back")
+}
+
+/// Splits a shard at a slot. Returns the new one.
+fn split(world: &mut World, shard: u64, slot: u16) -> Result<u64, Violation> {
+    let (leader, count) = (world.await_leader(shard)?, world.shards().len());
+    let (slot, ids) = (Some(slot), None);
+    world.wish(leader, shard, Manage::Split { slot, ids });
+    world.wait_until("the shard is split", PATIENCE_US, |world| {
+        world.shards().len() > count
+    })?;
+    Ok(world.shards()[count])
 }
 
 fn append_to_all(world: &mut World, value: &str) -> Result<(), Violation> {
@@ -104,20 +124,8 @@ fn merged_shards_keep_their_keys_and_can_be_split_and_merged_again(seed: u64) ->
     );
     append_to_all(&mut world, "b")?;
 
-    let leader = world.await_leader(merged)?;
-    world.wish(
-        leader,
-        merged,
-        Manage::Split {
-            slot: Some(5_000),
-            ids: None,
-        },
-    );
-    world.wait_until("the shard is split", PATIENCE_US, |world| {
-        world.shards().len() == 3
-    })?;
+    let child = split(&mut world, merged, 5_000)?;
     append_to_all(&mut world, "c")?;
-    let child = world.shards()[2];
     merge(&mut world, merged, child)?;
     assert_all_are(&mut world, "abc")?;
     close(world)
@@ -139,6 +147,25 @@ fn a_write_that_is_repeated_after_a_merge_gets_its_first_answer(seed: u64) -> Re
         assert_eq!(world.ask(client, write(n))?.answer(), Some(&Answer::Int(1)));
     }
     assert_all_are(&mut world, "x")?;
+    close(world)
+}
+
+/// F5. The right shard may have dropped the versions below its safe point.
+fn a_merged_region_has_the_higher_safe_point(seed: u64) -> Result<(), Violation> {
+    let mut world = ready(Setup::new(3).seed(seed))?;
+    let ts = key_spaces::timestamp(&mut world)?;
+    key_spaces::ask(&mut world, 0, key_spaces::split(KeySpace::Txn, 5))?;
+    let range = KeyRange::new(key_spaces::key(5), Vec::new());
+    key_spaces::ask(&mut world, 0, OrderedWrite::RaiseSafePoint { range, ts }.into())?;
+    let regions = world.regions(0, KeySpace::Txn);
+    merge(&mut world, regions[0].shard.0, regions[1].shard.0)?;
+    let read = OrderedRead::Get {
+        at: (ts - 1).into(),
+        keys: vec![key_spaces::key(5)],
+    };
+    let refusal = OrderedAnswer::from(OrderedError::TooOld { safe_point: ts });
+    let answer = key_spaces::ask(&mut world, 0, read.into())?;
+    assert!(answer == refusal.into(), "an old snapshot is refused: {answer:?}");
     close(world)
 }
 
@@ -227,25 +254,30 @@ fn a_merge_is_rolled_back_if_one_replica_is_not_ready(seed: u64) -> Result<(), V
     close(world)
 }
 
-/// F3. The node learns of the merge only when the new shard has left it, and has compacted its log.
+/// F3. The store builds the new shard, only to learn that it is no member any more.
 fn a_store_that_has_missed_the_decision_ends_its_replicas(seed: u64) -> Result<(), Violation> {
+    miss_the_decision(seed, |_, _| Ok(()))
+}
+
+/// F3. The shard for which its replicas are frozen has ended too, so the store can only remove them.
+fn a_store_that_has_missed_two_merges_ends_its_replicas(seed: u64) -> Result<(), Violation> {
+    miss_the_decision(seed, |world, merged| {
+        let child = split(world, merged, 4_000)?;
+        merge(world, merged, child).map(drop)
+    })
+}
+
+/// A node learns of a merge only when the new shard has left it, has compacted its log, and has been through
+/// `meanwhile`.
+fn miss_the_decision(
+    seed: u64,
+    meanwhile: fn(&mut World, u64) -> Result<(), Violation>,
+) -> Result<(), Violation> {
     let mut world = ready(Setup::new(4).shards(1).replicas(3).log_entries(4).seed(seed))?;
     append_to_all(&mut world, "a")?;
     let leader = world.await_leader(1)?;
-    world.wish(
-        leader,
-        1,
-        Manage::Split {
-            slot: Some(8_000),
-            ids: None,
-        },
-    );
-    world.wait_until("the shard is split", PATIENCE_US, |world| {
-        world.shards().len() == 3
-    })?;
-    let (right, holds) = (world.shards()[2], |world: &World, node| {
-        world.replica(node, 1).is_some()
-    });
+    let right = split(&mut world, 1, 8_000)?;
+    let holds = |world: &World, node| world.replica(node, 1).is_some();
     let right_leader = world.await_leader(right)?;
     let away = (0..4)
         .find(|node| holds(&world, *node) && ![leader, right_leader].contains(node))
@@ -271,6 +303,7 @@ fn a_store_that_has_missed_the_decision_ends_its_replicas(seed: u64) -> Result<(
     world.unfilter(deaf);
     change(&mut world, merged, &[spare], &[away])?;
     append_to_all(&mut world, "b")?;
+    meanwhile(&mut world, merged)?;
     world.start_all();
     assert_all_are(&mut world, "ab")?;
     close(world)
@@ -424,6 +457,15 @@ macro_rules! scenes {
 
 scenes! {
     a_merge_outlasts_a_power_loss_everywhere_at_each_step,
+    a_frozen_leader_serves_no_read_under_its_lease,
+    a_write_behind_the_freeze_runs_only_in_the_merged_shard,
+    a_merge_is_rolled_back_if_one_replica_is_not_frozen,
+    a_merge_is_rolled_back_if_one_freeze_is_not_durable,
+    a_store_that_has_missed_two_merges_ends_its_replicas,
+    a_write_that_is_repeated_after_a_merge_gets_its_first_answer,
+    a_merged_shard_has_the_counts_and_generations_of_both,
+    a_merged_region_has_the_higher_safe_point,
+    rows_are_not_copied_among_garbage,
     #[ignore = "long"]
     a_merge_outlasts_a_crash_at_each_step,
     #[ignore = "long"]
@@ -431,7 +473,6 @@ scenes! {
     #[ignore = "long"]
     a_merge_outlasts_a_lost_engine_at_each_step,
     merged_shards_keep_their_keys_and_can_be_split_and_merged_again,
-    a_write_that_is_repeated_after_a_merge_gets_its_first_answer,
     a_merge_is_rolled_back_if_one_replica_is_not_ready,
     a_store_that_has_missed_the_decision_ends_its_replicas,
     a_forced_recovery_thaws_frozen_shards,

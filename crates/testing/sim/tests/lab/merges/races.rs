@@ -1,0 +1,218 @@
+//! Scenarios that hold a merge at one step, so that a single rule decides the outcome (rules F in
+//! docs/internals/rules.md).
+
+use quorate_proto::{ForwardBody, Manage, MergeBody, Op, PeerMessage};
+use quorate_sim::script::{FilterId, MILLISECOND, MessageKind, Verdict};
+use quorate_sim::{Call, SECOND, Setup, Violation, World};
+use quorate_storage::ShardId;
+use quorate_store::kv::slot_of;
+
+use super::{
+    PATIENCE_US, append_to_all, assert_all_are, begin_merge, close, is_any_frozen, merge, ready, split,
+    two_shards,
+};
+
+/// A key that the shard has.
+fn key_in(world: &World, shard: u64) -> String {
+    let (start, end) = world.slots_of(shard);
+    let is_inside = |key: &String| (start..end).contains(&slot_of(key.as_bytes()));
+    (0..16_384)
+        .map(|n| format!("key{n}"))
+        .find(is_inside)
+        .expect("the shard has many slots")
+}
+
+/// Adds members to a set. More than 128 are stored in a row each, under a generation.
+fn fill_set(world: &mut World, key: &str, members: usize) -> Result<(), Violation> {
+    let until_us = world.now_us() + PATIENCE_US;
+    let connection = loop {
+        assert!(world.now_us() < until_us, "the node takes no connection");
+        match world.connect(0) {
+            Some(connection) => break connection,
+            None => world.run_for(100 * MILLISECOND)?,
+        }
+    };
+    let words = ["SADD".to_owned(), key.to_owned()].into_iter();
+    let command = words.chain((0..members).map(|n| n.to_string())).collect();
+    world.say(connection, &[command]);
+    world.wait_until("the set is filled", PATIENCE_US, |world| {
+        world.replies(connection) == [members.to_string()]
+    })?;
+    Ok(())
+}
+
+/// Drops the messages of one kind that a shard sends to a node.
+fn withhold(world: &mut World, kind: MessageKind, shard: u64, to: usize) -> FilterId {
+    world.filter(move |passing| {
+        if (passing.kind(), passing.shard(), passing.to) == (kind, Some(ShardId(shard)), to) {
+            Verdict::Drop
+        } else {
+            Verdict::Pass
+        }
+    })
+}
+
+/// A node that leads neither of the two shards.
+fn follower_of_both(world: &mut World) -> Result<usize, Violation> {
+    let leaders = [world.await_leader(1)?, world.await_leader(2)?];
+    Ok((0..3)
+        .find(|node| !leaders.contains(node))
+        .expect("there are three nodes"))
+}
+
+/// Begins a merge that must be rolled back, and waits until the left leader has done that.
+fn attempt_in_vain(world: &mut World) -> Result<(), Violation> {
+    let leader = world.await_leader(1)?;
+    begin_merge(world, 1, 2)?;
+    world.wait_until("a merge waits for every replica", PATIENCE_US, |world| {
+        world.replica(leader, 1).is_some_and(|left| !left.frozen)
+    })?;
+    world.wait_until("no shard is frozen", PATIENCE_US, |world| !is_any_frozen(world))?;
+    Ok(())
+}
+
+/// F1. The right leader does not hear of the decision. Its lease still holds when the merged shard takes a write.
+pub(super) fn a_frozen_leader_serves_no_read_under_its_lease(seed: u64) -> Result<(), Violation> {
+    let mut setup = Setup::new(3).shards(2).seed(seed);
+    setup.plan.store.election_ticks = 50;
+    let mut world = ready(setup)?;
+    let left_leader = world.await_leader(1)?;
+    let deaf = (left_leader + 1) % 3;
+    world.wait_until("the keys are converted", PATIENCE_US, World::is_converted)?;
+    world.ask_transfer(2, deaf);
+    world.wait_until("the leader changes", PATIENCE_US, |world| {
+        world.followed_leader(2) == Some(deaf)
+    })?;
+    let (key, client) = (key_in(&world, 2), world.client("a"));
+    assert!(world.ask(client, Call::put(&key, "old"))?.is_done());
+
+    let unready = world.filter(|passing| match passing.message {
+        PeerMessage::Merge(message) if matches!(message.body, MergeBody::Ready { .. }) => Verdict::Drop,
+        _ => Verdict::Pass,
+    });
+    begin_merge(&mut world, 1, 2)?;
+    world.run_for(300 * MILLISECOND)?;
+    world.wait_until("both shards stay frozen while a merge is open", SECOND, |world| {
+        let is_frozen = |node, shard| world.replica(node, shard).is_some_and(|of| of.frozen);
+        (0..3).all(|node| is_frozen(node, 1) && is_frozen(node, 2))
+    })?;
+    world.unfilter(unready);
+    let deafness = world.filter(move |passing| match passing.kind() {
+        MessageKind::Merge => Verdict::Pass,
+        _ if passing.to == deaf => Verdict::Drop,
+        _ => Verdict::Pass,
+    });
+    world.wait_until("the others merge", SECOND, |world| !world.shards().contains(&1))?;
+    let written = world.ask(client, Call::put(&key, "new").via(left_leader))?;
+    assert!(written.is_done() && world.leader_of(2) == Some(deaf));
+
+    let read = world.begin(client, Call::get(&key).via(deaf).within_ms(60_000));
+    world.run_for(50 * MILLISECOND)?;
+    world.unfilter(deafness);
+    assert!(world.finish(read)?.is_done());
+    close(world)
+}
+
+/// F1. One store builds the merged shard without the entry that follows the freeze.
+pub(super) fn a_write_behind_the_freeze_runs_only_in_the_merged_shard(seed: u64) -> Result<(), Violation> {
+    let mut world = two_shards(seed, 1)?;
+    world.run_for(2 * SECOND)?;
+    let (leader, behind) = (world.await_leader(1)?, follower_of_both(&mut world)?);
+    let last = |world: &World, node| world.replica(node, 1).map(|left| left.last);
+    let before = last(&world, leader);
+    let slow = world.filter(|passing| match (passing.kind(), passing.shard()) {
+        (MessageKind::AppendResponse, Some(ShardId(1))) => Verdict::Delay(50 * MILLISECOND),
+        _ => Verdict::Pass,
+    });
+    let (right, is_automatic) = (ShardId(2), false);
+    world.wish(leader, 1, Manage::Merge { right, is_automatic });
+    world.wait_until("the freeze is logged", SECOND, |world| {
+        last(world, behind) > before
+    })?;
+    world.unfilter(slow);
+    let lag = withhold(&mut world, MessageKind::Append, 1, behind);
+
+    let (key, client) = (key_in(&world, 1), world.client("a"));
+    let write = world.begin(client, Call::append(&key, "x").via(leader));
+    world.wait_until("the write is logged", 40 * MILLISECOND, |world| {
+        last(world, leader) > last(world, behind)
+    })?;
+    world.wait_until("the shards merge", SECOND, |world| !world.shards().contains(&1))?;
+    world.unfilter(lag);
+    assert!(world.finish(write)?.is_done());
+    let merged = world.shards()[1];
+    world.wait_until("all stores merge", PATIENCE_US, |world| {
+        world.is_held_by(merged, &[0, 1, 2])
+    })?;
+    for node in 0..3 {
+        world.content(node, merged)?;
+    }
+    assert_eq!(world.ask(client, Call::get(&key))?.bytes(), Some(&b"x"[..]));
+    close(world)
+}
+
+/// F2. The entry that freezes the right shard does not reach one follower.
+pub(super) fn a_merge_is_rolled_back_if_one_replica_is_not_frozen(seed: u64) -> Result<(), Violation> {
+    let mut world = two_shards(seed, 1)?;
+    append_to_all(&mut world, "a")?;
+    world.run_for(2 * SECOND)?;
+    let behind = follower_of_both(&mut world)?;
+    withhold(&mut world, MessageKind::Append, 2, behind);
+    attempt_in_vain(&mut world)?;
+    assert_all_are(&mut world, "a")
+}
+
+/// F2. One follower syncs its log within 40 ms, but needs a second to flush its engine.
+pub(super) fn a_merge_is_rolled_back_if_one_freeze_is_not_durable(seed: u64) -> Result<(), Violation> {
+    let mut setup = Setup::new(3).shards(2).seed(seed);
+    let disk = &mut setup.plan.disk;
+    (disk.sync_us_min, disk.sync_us_max, disk.durable_us_max) = (1, 2, 60);
+    let mut world = ready(setup)?;
+    append_to_all(&mut world, "a")?;
+    world.run_for(2 * SECOND)?;
+    let slow = follower_of_both(&mut world)?;
+    world.slow_disk(slow, 20_000, SECOND);
+    attempt_in_vain(&mut world)?;
+    assert_all_are(&mut world, "a")?;
+    close(world)
+}
+
+/// F4. The right shard is flushed, and then copied back into the space in which its old rows are still being deleted.
+pub(super) fn rows_are_not_copied_among_garbage(seed: u64) -> Result<(), Violation> {
+    let mut world = ready(Setup::new(1).shards(1).seed(seed))?;
+    let right = split(&mut world, 1, 8_000)?;
+    world.run_for(2 * SECOND)?;
+    let (stays, moves) = (key_in(&world, 1), key_in(&world, right));
+    fill_set(&mut world, &stays, 400)?;
+    // A store deletes 4,096 rows in a tick, and a merge needs three ticks after its freeze.
+    fill_set(&mut world, &moves, 40_000)?;
+    let full_bytes = world.engine_bytes(0)?;
+
+    let (client, flush) = (world.client("a"), ForwardBody::Write(Op::Flush));
+    assert!(
+        world
+            .ask(client, Call::new(b"", flush).to_shard(right))?
+            .is_done()
+    );
+    fill_set(&mut world, &moves, 200)?;
+    begin_merge(&mut world, 1, right)?;
+    assert!(
+        world.engine_bytes(0)? > full_bytes.map(|bytes| bytes / 2),
+        "most of the garbage is left"
+    );
+    let merged = merge(&mut world, 1, right)?;
+    world.run_for(SECOND)?;
+    world.content(0, merged)?;
+    close(world)
+}
+
+/// F5. Only the right shard has given out a generation.
+pub(super) fn a_merged_shard_has_the_counts_and_generations_of_both(seed: u64) -> Result<(), Violation> {
+    let mut world = two_shards(seed, 1)?;
+    let key = key_in(&world, 2);
+    fill_set(&mut world, &key, 200)?;
+    let merged = merge(&mut world, 1, 2)?;
+    let leader = world.await_leader(merged)?;
+    world.content(leader, merged)?;
+    close(world)
+}
