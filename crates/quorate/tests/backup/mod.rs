@@ -4,6 +4,7 @@ mod apart;
 mod at_a_time;
 mod following;
 mod key_space;
+mod merges;
 mod ordered;
 mod partial;
 mod users;
