@@ -60,20 +60,21 @@ pub type Prices = fn(Item) -> f64;
 /// The prices of real nodes. `scripts/sim-prices BINARY --write` replaces this file from the body on.
 #[must_use]
 pub fn real_prices(item: Item) -> f64 {
-    // Estimated from bench/instructions.json and docs/performance.md.
+    // Fitted on Intel(R) Xeon(R) Processor @ 2.00GHz.
+    // The typical error for a load is 59 %.
     match item {
-        Item::Turn => 4_000.0,
-        Item::Packet => 5_000.0,
-        Item::Sync => 25_000.0,
-        Item::Command => 1_000.0,
-        Item::Forward => 1_000.0,
-        Item::Message => 600.0,
-        Item::Entry => 1_500.0,
-        Item::Row => 1_500.0,
-        Item::Read => 1_200.0,
-        Item::Byte => 2.5,
-        Item::Job => 15_000.0,
-        Item::Script => 8_000.0,
-        Item::Transaction => 8_000.0,
+        Item::Turn => 14_900.0,
+        Item::Packet => 7_270.0,
+        Item::Sync => 169_000.0,
+        Item::Command => 22.1,
+        Item::Forward => 610.0,
+        Item::Message => 288.0,
+        Item::Entry => 31_500.0,
+        Item::Row => 2_900.0,
+        Item::Read => 1_910.0,
+        Item::Byte => 3.62,
+        Item::Job => 239_000.0,
+        Item::Script => 4_540.0,
+        Item::Transaction => 50_500.0,
     }
 }

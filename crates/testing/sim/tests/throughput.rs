@@ -69,7 +69,7 @@ fn all_guarantees_hold_while_work_takes_time() {
             ..Options::short()
         };
         let mut plan = Plan::derive(seed, Profile::Crashy, &options);
-        plan.prices = Some(|item| 10.0 * real_prices(item));
+        plan.prices = Some(|item| 2.0 * real_prices(item));
         let mut world = World::new(seed, plan, None);
         world.run_until(2_000_000).unwrap();
         world.heal_and_check().unwrap();
