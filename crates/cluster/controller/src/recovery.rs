@@ -254,7 +254,15 @@ impl Controller {
             conf_ver: 1,
             version: 1,
         });
-        let fence = Fence::of(known, first_epoch, std::iter::empty(), std::iter::empty());
+        // A new leader may never have heard of the shard, so only an earlier recovery tells how high its term was. A
+        // coordinator with a lower term could not abort the batches that it had prepared (C8).
+        let earlier = self.recoveries.get(&shard).into_iter();
+        let fence = Fence::of(
+            known,
+            first_epoch.chain(earlier.clone().map(|of| of.epoch)),
+            earlier.clone().map(|of| of.last_replica),
+            earlier.map(|of| of.term),
+        );
         Some(Recovery {
             shard,
             replica: fence.last_replica,

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 
 use quorate_proto::{
     Answer, CommandError, ControlCommand, ControlQuery, Epoch, FirstState, LossRow, MemberRole,
-    PlacementCommand, ShardHeartbeat, ShardMember, Survivor, decode_losses,
+    PlacementCommand, RECOVERY_STRIDE, ShardHeartbeat, ShardMember, Survivor, decode_losses,
 };
 use quorate_raft::{Index, ReplicaId, Term};
 use quorate_request::Span;
 use quorate_storage::{ShardId, StoreId};
-use quorate_store::rsm::{Leadership, StateMachine};
+use quorate_store::rsm::{Leadership, RowChanges, StateMachine};
 
 use crate::support::heard::{beat, shard};
 use crate::support::{Hosted, first};
@@ -259,6 +259,27 @@ fn x_15_nothing_is_judged_before_every_store_can_have_told() {
         leader.pass(2, &[4, 5], &told);
         assert_eq!(goes_on(&leader.losses(&[4, 5]).unwrap()).0, 1);
     }
+}
+
+/// No heartbeat of the shard has reached this leader, before or after the first recovery.
+#[test]
+fn a_shard_that_begins_anew_twice_gets_higher_numbers_each_time() {
+    let (mut leader, mut lost) = (Leader::new(), vec![4]);
+    let [earlier, later] = [(); 2].map(|()| {
+        leader.pass(12, &lost, &[]);
+        let recovery = leader.losses(&lost).unwrap().remove(0).recovery.unwrap();
+        let command = ControlCommand::Recover {
+            lost: lost.iter().copied().map(StoreId).collect(),
+            shards: vec![recovery.clone()],
+        };
+        let answer = leader.hosted.machine.apply(7, &command, &mut RowChanges::new());
+        assert_eq!(answer, Answer::Ok);
+        lost.push(recovery.store.0);
+        recovery
+    });
+    assert!(later.term.0 >= earlier.term.0 + RECOVERY_STRIDE, "{later:?}");
+    assert!(later.epoch.conf_ver > earlier.epoch.conf_ver && later.epoch.version > earlier.epoch.version);
+    assert!(later.replica > earlier.last_replica);
 }
 
 /// Shard 1 and shard 20, as a store has them that has missed their merge into shard 30.
