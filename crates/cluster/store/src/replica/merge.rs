@@ -118,6 +118,14 @@ impl Replica {
         self.is_splitting() || matches!(self.merge_plan, Some((_, MergePlan::Freezing)))
     }
 
+    /// Whether the plan holds a request that is not answered yet.
+    pub(crate) fn has_merge_request(&self) -> bool {
+        matches!(
+            self.merge_plan,
+            Some((_, MergePlan::Checking(..) | MergePlan::AwaitingIds(..)))
+        )
+    }
+
     pub(crate) fn plan_merge(&mut self, plan: MergePlan) {
         self.merge_plan = Some((self.raft.term(), plan));
     }

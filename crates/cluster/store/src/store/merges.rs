@@ -6,14 +6,16 @@
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 
-use quorate_proto::{Feature, Merge, MergeBody, MergeMessage, MergeStep, Op, PeerMessage, ShardInfo};
+use quorate_proto::{
+    Feature, Merge, MergeBody, MergeMessage, MergeStep, Op, Outcome, PeerMessage, ShardInfo,
+};
 use quorate_storage::StoreId;
 
 use super::Store;
 use super::pubsub::progress;
 use crate::error::StoreError;
 use crate::membership::lifecycle::take_out;
-use crate::membership::merge::{can_freeze, freeze, plan_tick};
+use crate::membership::merge::{can_freeze, drop_merge_plan, freeze, plan_tick};
 use crate::model::EndedLog;
 use crate::pending::waiters::NewWrite;
 use crate::pending::waiting::Interruption;
@@ -62,6 +64,11 @@ impl Store {
 
     /// Does what is due for a replica, if it is frozen.
     fn drive_merge(&mut self, times: Times, at: usize) {
+        // A new leader may have taken a request before it applied its predecessor's freeze. The steps below replace the
+        // plan, so that request is answered first.
+        if self.shards[at].descriptor().frozen().is_some() && self.shards[at].has_merge_request() {
+            drop_merge_plan(&mut self.host, &mut self.shards[at], Outcome::Busy);
+        }
         let replica = &self.shards[at];
         let Some(frozen) = replica.descriptor().frozen() else {
             return;
