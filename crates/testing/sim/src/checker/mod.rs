@@ -2,7 +2,7 @@
 //!
 //! Most keys are used in a way that makes every operation's effect unique (`list`, `counter`, `register`), so they can
 //! be checked online, without a search. At the end of the run, the linearizability checker checks the full history
-//! (`record`), with hints from the shards' logs (`witness`). Collections, transactions and databases are checked in key
+//! (`record`), with hints from the shards' logs (`witness`, `replay`). Collections, transactions and databases are checked in key
 //! groups (`groups`).
 //!
 //! Invocations and answers are timed with the simulator's true clock. An operation with an unknown outcome may take
@@ -15,6 +15,7 @@ mod meaning;
 mod program_order;
 mod record;
 mod register;
+mod replay;
 mod runs;
 mod watches;
 mod witness;
