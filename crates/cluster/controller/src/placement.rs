@@ -312,7 +312,9 @@ pub(crate) fn unrecorded_merges(
 /// Commands that record the splits which heartbeats have reported and the config lacks.
 ///
 /// Splits may be reported in any order. So each new shard is split from whichever shard has its span in the current
-/// config, which may be an earlier ancestor than its parent.
+/// config, which may be an earlier ancestor than its parent. Several may name the same one, which keeps only what lies
+/// before each border. So the highest border comes first: otherwise all but one would be refused, and the config would
+/// fall ever further behind rising keys.
 pub(crate) fn unrecorded(config: &Config, map: &ShardMap) -> Vec<PlacementCommand> {
     let heard = map.all().map(|known| &known.last);
     let new = heard.filter(|last| !last.span.is_empty() && !config.shards.contains_key(&last.shard));
@@ -327,7 +329,9 @@ pub(crate) fn unrecorded(config: &Config, map: &ShardMap) -> Vec<PlacementComman
             border: child.span.start().clone(),
         })
     };
-    new.filter_map(split).collect()
+    let mut splits: Vec<_> = new.filter_map(split).collect();
+    splits.reverse();
+    splits
 }
 
 /// The shards that change their group when rebalanced over `groups`, with their new place.

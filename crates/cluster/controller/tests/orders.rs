@@ -161,6 +161,21 @@ fn splits_that_were_heard_of_are_written_down_in_whatever_order() {
     }
 }
 
+/// Rising keys split the last shard several times between two batches of commands. When only one split of a batch was
+/// recorded, the refused ones crowded out the records of merges, and emptied regions piled up.
+#[test]
+fn one_batch_records_all_splits_of_a_shard() {
+    let mut hosted = Hosted::registered(2);
+    let parts = [(1, 0, 10), (7, 10, 20), (8, 20, 30), (9, 30, 8192)];
+    let parts = parts.map(|(id, start, end)| shard(id, (start, end), &ALL, 4));
+    told(&mut hosted, 1, 1, parts.to_vec());
+    for command in hosted.machine.commands_due(at(1)) {
+        hosted.machine.apply(7, &command, &mut RowChanges::new());
+    }
+    let recorded = |part: &ShardHeartbeat| Some(hosted.newest().shards.get(&part.shard)?.span.clone());
+    assert_eq!(parts.each_ref().map(recorded), parts.map(|part| Some(part.span)));
+}
+
 /// A store that is silent for as long as the limit says is replaced, one that is silent for less is not.
 #[test]
 fn a_store_is_replaced_once_it_was_silent_for_long_enough() {

@@ -122,22 +122,47 @@ fn one_busy_shard_is_split_until_every_node_leads() {
     });
 }
 
+/// Puts or deletes a raw key.
+fn write(world: &mut World, n: u64, value: Option<Vec<u8>>) -> Result<(), Violation> {
+    let (column, changes) = (Column::Default, vec![(key(n), value.map(Into::into))]);
+    let answer = ask(
+        world,
+        n as usize % 4,
+        OrderedWrite::RawWrite { column, changes }.into(),
+    )?;
+    assert_eq!(answer, OrderedAnswer::Done.into());
+    Ok(())
+}
+
+/// The last region splits several times between two heartbeats. A region merges only once the config has it, so the
+/// config must keep up.
+#[test]
+fn regions_behind_quickly_rising_keys_merge_soon() {
+    row("regions_behind_quickly_rising_keys", CLUSTER_SEEDS, |seed| {
+        let mut setup = four(seed, 1);
+        setup.plan.store.split_bytes = 1_000;
+        let mut world = setup.start();
+        for n in 0..100 {
+            write(&mut world, n, Some(vec![b'v'; 600]))?;
+            world.run_for(40 * MILLISECOND)?;
+        }
+        let count = world.regions(0, Raw).len();
+        assert!(count > 40, "{count} regions");
+        (0..100).try_for_each(|n| write(&mut world, n, None))?;
+        // Recording one split for each heartbeat would take 40 seconds.
+        world.wait_until("they are merged", 20 * SECOND, |world| {
+            world.regions(0, Raw).len() == 1
+        })?;
+        close(world)
+    });
+}
+
 #[test]
 fn emptied_regions_merge_but_for_a_border_made_by_hand() {
     row("emptied_regions_merge", CLUSTER_SEEDS, |seed| {
         let mut setup = four(seed, 1);
         setup.plan.store.split_bytes = 2_000;
         let mut world = setup.start();
-        let write = |world: &mut World, n: u64, value: Option<Vec<u8>>| {
-            let (column, changes) = (Column::Default, vec![(key(n), value.map(Into::into))]);
-            let answer = ask(
-                world,
-                n as usize % 4,
-                OrderedWrite::RawWrite { column, changes }.into(),
-            )?;
-            assert_eq!(answer, OrderedAnswer::Done.into());
-            Ok::<_, Violation>(())
-        };
         ask(&mut world, 0, split(Raw, 15))?;
         (0..30).try_for_each(|n| write(&mut world, n, Some(vec![b'v'; 400])))?;
         world.wait_until("regions are split by size", PATIENCE_US, |world| {
