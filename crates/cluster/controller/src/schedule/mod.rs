@@ -14,9 +14,9 @@
 //! 8. `balance_shards`: stores hold about equally many bytes, and equally many replicas;
 //! 9. `balance_leaders`: stores lead equally many shards.
 //!
-//! No scheduler gives an earlier one a reason to act, so under a steady load they come to rest (docs/adr/0049). Each
-//! planned operator is counted as if it were done, so that one run does not send everything to the same store.
-//! [`Limits`] bound the number of concurrent changes.
+//! No scheduler gives an earlier one a reason to act, and `averages` hides the noise of a steady load from them, so they
+//! come to rest (docs/adr/0049). Each planned operator is counted as if it were done, so that one run does not send
+//! everything to the same store. [`Limits`] bound the number of concurrent changes.
 //!
 //! The shard's leader carries an operator out step by step (M1), and rolls it back if that fails (M2). An operator is
 //! valid for only one epoch of its shard. So it does no harm if the order is lost, late or duplicated, and a new leader
@@ -27,6 +27,7 @@
 //!
 //! Codes such as M1 name rules in `docs/internals/rules.md`.
 
+mod averages;
 mod balance_leaders;
 mod balance_shards;
 mod balance_work;

@@ -11,6 +11,7 @@ use quorate_request::{Address, Span};
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::Policy;
 
+use super::averages::{AMOUNT_MAX, Average, Phase, Work};
 use super::damper::Damper;
 use super::figures::{Disk, RoundTrips, ShardFigures, StoreFigures};
 use super::operators::{BEGIN_US, REST_US, Running};
@@ -25,8 +26,6 @@ const MOVE_PAUSE_US: u64 = 5_000_000;
 const SPACE_PAUSE_US: u64 = 600_000_000;
 /// The most times that the wait before a merge is quadrupled. By default it then is three and a half days.
 const RELAPSES_MAX: u32 = 5;
-/// Reported amounts are cut to this, so that no sum of them overflows.
-const AMOUNT_MAX: u64 = 1 << 42;
 
 /// The trends of all shards and stores.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -41,6 +40,7 @@ pub(crate) struct Trends {
     moving_databases: BTreeMap<u8, ShardId>,
     /// Since when the cluster has had load without a break.
     busy_since_us: Option<u64>,
+    phase: Phase,
     /// When this leader took over.
     since_us: u64,
     /// When the averages were last updated.
@@ -58,7 +58,7 @@ struct ShardTrend {
     /// Whether `last` was reported for this very span. Otherwise it is a guess.
     is_reported: bool,
     /// The averages of the first two of `last`.
-    averages: [Average; 2],
+    work: Work,
     /// The time that the averages cover.
     measured_us: u64,
     /// When the shard last had more than a little load.
@@ -85,25 +85,6 @@ struct StoreTrend {
     shortages: Damper,
 }
 
-/// An exponentially weighted moving average. It uses fixed-point numbers, which give the same result on every machine.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-struct Average(i128);
-
-impl Average {
-    const ONE: i128 = 1 << 16;
-
-    /// Takes a value that has held for the last `passed_us` of a window.
-    fn take(&mut self, value: i128, passed_us: u64, window_us: u64) {
-        let window_us = i128::from(window_us.max(passed_us).max(1));
-        self.0 += (value * Self::ONE - self.0) * i128::from(passed_us) / window_us;
-    }
-
-    /// The rounded average, or 0 if it is negative.
-    fn get(self) -> u64 {
-        u64::try_from((self.0 + Self::ONE / 2) / Self::ONE).map_or(0, |value| value.min(AMOUNT_MAX))
-    }
-}
-
 impl ShardTrend {
     /// What is assumed about each half after a split.
     fn halved(&self, now_us: u64) -> Self {
@@ -113,7 +94,7 @@ impl ShardTrend {
             shard: self.shard,
             bytes: self.bytes / 2,
             last: self.last.map(|rate| rate / 2),
-            averages: self.averages.map(|average| Average(average.0 / 2)),
+            work: self.work.halved(),
             active_us: now_us,
             relapses: (self.relapses + u32::from(is_relapse)).min(RELAPSES_MAX),
             ordered_split,
@@ -127,7 +108,7 @@ impl ShardTrend {
             bytes: (self.bytes + other.bytes).min(AMOUNT_MAX),
             is_counted: self.is_counted && other.is_counted,
             last: [0, 1, 2].map(|at| (self.last[at] + other.last[at]).min(AMOUNT_MAX)),
-            averages: [0, 1].map(|at| Average(self.averages[at].0 + other.averages[at].0)),
+            work: self.work.joined(other.work),
             active_us: self.active_us.max(other.active_us),
             was_merged: true,
             relapses: self.relapses.max(other.relapses),
@@ -145,6 +126,9 @@ impl Trends {
             round_trips_us: RoundTrips::new(),
             moving_databases: BTreeMap::new(),
             busy_since_us: None,
+            phase: Phase::Changing {
+                last_change_us: now_us,
+            },
             since_us: now_us,
             updated_us: now_us,
         }
@@ -294,9 +278,10 @@ impl Trends {
                 of.figures.disk.take_if(|_| of.is_silent);
             }
         }
+        let phase = self.phase;
         for (shard, of) in &mut view.shards {
             if let Some((trend, known)) = self.of_span(&of.span).zip(map.get(*shard)) {
-                of.figures = trend.figures(now_us, window_us, &known.last);
+                of.figures = trend.figures(now_us, window_us, phase, &known.last);
             }
             // The figures replace the number of requests.
             of.load = 0;
@@ -321,10 +306,20 @@ impl Trends {
                 0
             };
             let window_us = trend.measured_us.min(policy.load_window_us);
-            for (average, last) in trend.averages.iter_mut().zip(trend.last) {
-                average.take(last.into(), passed_us, window_us);
-            }
+            trend
+                .work
+                .take([trend.last[0], trend.last[1]], passed_us, window_us);
         }
+        let mut phase = self.phase;
+        if had_load {
+            let all = self.all().map(|trend| &mut trend.work);
+            phase.update(now_us, policy.load_window_us, all.collect());
+        } else {
+            phase = Phase::Changing {
+                last_change_us: now_us,
+            };
+        }
+        self.phase = phase;
     }
 
     /// Takes what a run of the schedulers has found.
@@ -383,15 +378,16 @@ pub(crate) fn work_in(told: &ShardHeartbeat) -> Option<&ShardWork> {
 }
 
 impl ShardTrend {
-    fn figures(&self, now_us: u64, window_us: u64, last: &ShardHeartbeat) -> ShardFigures {
+    fn figures(&self, now_us: u64, window_us: u64, phase: Phase, last: &ShardHeartbeat) -> ShardFigures {
+        let [leader_us, follower_us] = phase.figures(self.work);
         let usage = last.usage.as_ref();
         let databases = work_in(last).into_iter().flat_map(|work| &work.databases_us);
         let busiest = databases.max_by_key(|(_, work_us)| **work_us);
         ShardFigures {
             bytes: self.bytes,
             is_counted: self.is_counted,
-            leader_us: self.averages[0].get(),
-            follower_us: self.averages[1].get(),
+            leader_us,
+            follower_us,
             is_measured: self.measured_us > window_us / 2,
             written_bytes: self.last[2],
             busiest_database: busiest.map(|(database, work_us)| (*database, *work_us)),

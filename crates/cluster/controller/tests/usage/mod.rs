@@ -31,9 +31,10 @@ macro_rules! scenes {
 
 scenes!(
     a_quiet_cluster_stays_as_it_is,
-    a_light_load_on_slots_is_spread_within_a_minute,
+    merges_respect_borders_groups_sizes_and_workers,
     a_light_load_on_one_region_is_spread_within_a_minute,
     stores_get_work_by_their_workers,
+    a_load_that_changes_after_a_rest_is_spread_again,
     busy_shards_move_replicas_to_idle_stores,
     one_hot_key_splits_nothing,
     a_swinging_load_is_not_followed_for_ever,
@@ -47,7 +48,7 @@ scenes!(
     a_delay_that_follows_the_leader_is_not_fled_for_ever,
     emptied_regions_become_one,
     rising_keys_leave_a_bounded_number_of_regions,
-    merges_respect_borders_groups_sizes_and_workers,
+    a_light_load_on_slots_is_spread_within_a_minute,
     a_requested_merge_needs_no_scheduler,
     any_steady_load_comes_to_rest,
 );
@@ -78,6 +79,15 @@ fn assert_rests(model: &mut Model, seconds: u64) {
     assert!(orders.is_empty(), "the schedulers come to rest: {orders:?}");
 }
 
+#[track_caller]
+fn assert_slot_shards(model: &Model, wanted: usize) {
+    let count = model.count(Slots);
+    assert!(
+        count == wanted,
+        "each worker can lead two shards: {count} of {wanted}"
+    );
+}
+
 fn a_quiet_cluster_stays_as_it_is(seed: u64) {
     let mut model = settled(seed, 9);
     model.writes = vec![Spread(Slots, 0..KEYS, 20), Spread(Raw, 0..KEYS, 10)];
@@ -86,7 +96,7 @@ fn a_quiet_cluster_stays_as_it_is(seed: u64) {
     model.writes[0].2 = 100_000;
     model.run(5);
     model.writes.clear();
-    assert_rests(&mut model, 40);
+    model.run(40);
     assert!(
         model.orders.is_empty(),
         "a quiet cluster stays as it is: {:?}",
@@ -98,7 +108,7 @@ fn a_light_load_on_slots_is_spread_within_a_minute(seed: u64) {
     let mut model = settled(seed, 9);
     model.writes = vec![Spread(Slots, 0..KEYS, 400)];
     model.run(45);
-    assert_eq!(model.count(Slots), 18, "each worker can lead two shards");
+    assert_slot_shards(&model, 18);
     assert!(
         model.busiest_percent() <= 14,
         "the load is spread: {} %",
@@ -109,7 +119,7 @@ fn a_light_load_on_slots_is_spread_within_a_minute(seed: u64) {
     assert_rests(&mut model, 120);
     model.writes.clear();
     model.run(400);
-    assert_eq!(model.count(Slots), 18, "each worker can lead two shards");
+    assert_slot_shards(&model, 18);
 }
 
 fn a_light_load_on_one_region_is_spread_within_a_minute(seed: u64) {
@@ -122,10 +132,9 @@ fn a_light_load_on_one_region_is_spread_within_a_minute(seed: u64) {
         model.busiest_percent()
     );
     assert!(model.has_done(Reason::Busy));
-    // Sixteen regions leave seven of nine stores near the threshold, and at this load noise may tip one of them late.
-    model.run(180);
-    let late = model.latest_orders(120);
-    assert!(late.len() <= 4, "the schedulers come to rest: {late:?}");
+    // Sixteen regions leave seven of nine stores so near a threshold that noise would take them across.
+    model.run(60);
+    assert_rests(&mut model, 600);
     assert_eq!(model.count(Slots), 8, "slots without load are left alone");
 }
 
@@ -144,6 +153,30 @@ fn stores_get_work_by_their_workers(seed: u64) {
         "four of six workers lead {slots} slots"
     );
     assert_rests(&mut model, 60);
+}
+
+/// The total load stays the same, but the shards that one store leads get most of it.
+fn a_load_that_changes_after_a_rest_is_spread_again(seed: u64) {
+    let mut model = settled(seed, 3);
+    model.policy().split_by_load = false;
+    model.reads = vec![Spread(Slots, 0..KEYS, 8_000)];
+    model.run(90);
+    assert_rests(&mut model, 30);
+    let led_by = |model: &Model, store| {
+        let shards = model.shards.values();
+        let led =
+            shards.filter(|shard| shard.leader == store && shard.space == Slots && !shard.keys.is_empty());
+        Vec::from_iter(led.map(|shard| shard.keys.clone()))
+    };
+    let led = (1..=3).map(|store| led_by(&model, store)).max_by_key(Vec::len);
+    let hot = led.into_iter().flatten().map(|keys| Spread(Slots, keys, 1_500));
+    model.reads = hot.chain([Spread(Slots, 0..KEYS, 3_500)]).collect();
+    model.run(30);
+    assert!(
+        model.busiest_percent() <= 42,
+        "the load is spread: {} %",
+        model.busiest_percent()
+    );
 }
 
 /// Six hot keys in shards that are all on the same three of nine stores, while the numbers of replicas are even.
@@ -320,7 +353,7 @@ fn no_replica_goes_to_a_disk_that_it_would_fill(seed: u64) {
     lacking.members.remove(&follower);
     model.store(follower).capacity_bytes -= 1_000 * MIB;
     model.run(40);
-    assert_eq!(model.bytes_on(4), 0, "no disk fills up");
+    assert!(model.bytes_on(4) == 0, "no disk fills up");
     let reasons = Vec::from_iter(
         model
             .operations(OperationState::NoStore)
@@ -353,7 +386,7 @@ fn leaders_leave_a_far_store(seed: u64) {
     model.reads = vec![Spread(Slots, 0..KEYS, 5_000)];
     model.run(60);
     let leads = |model: &Model| model.shards.values().filter(|shard| shard.leader == far).count();
-    assert_eq!(leads(&model), 0, "no leader stays on a far store");
+    assert!(leads(&model) == 0, "no leader stays on a far store");
     model.run(30);
     assert_rests(&mut model, 60);
     model.store(far).distance_us = 10_000;
@@ -394,25 +427,29 @@ fn emptied_regions_become_one(seed: u64) {
     assert_rests(&mut model, 30);
 }
 
-/// A queue: a region fills every two seconds, and only the newest eight keep their keys. An emptied region goes
-/// within a minute, once its load has faded and it has been quiet for 30 seconds.
+/// A queue: three regions fill every two seconds, and only the newest nine keep their keys. The others wait until their
+/// load has faded and they have been quiet for 30 seconds, and then for their merge.
 fn rising_keys_leave_a_bounded_number_of_regions(seed: u64) {
     let mut model = settled(seed, 3);
     model.options.split_bytes = MIB;
-    for head in 9..160 {
+    let mut head = 9;
+    for second in 0..200 {
+        for _ in 0..=second % 2 {
+            head += 1;
+            model.split(Raw, head, true);
+        }
         model.data = vec![Spread(Raw, head - 8..head + 1, 8 * MIB)];
         model.writes = vec![
-            Spread(Raw, head..head + 1, 100),
-            Spread(Raw, head - 8..head - 7, 100),
+            Spread(Raw, head..head + 1, 300),
+            Spread(Raw, head - 9..head - 7, 300),
         ];
-        model.split(Raw, head, true);
-        model.run(2);
-        assert!(
-            model.count(Raw) <= 40,
-            "the number of regions is bounded: {}",
-            model.count(Raw)
-        );
+        model.run(1);
+        let count = model.count(Raw);
+        assert!(count <= 70, "the number of regions is bounded: {count}");
     }
+    model.writes.clear();
+    model.run(60);
+    assert!(model.count(Raw) <= 10, "emptied regions become one");
 }
 
 /// M5.
@@ -450,11 +487,11 @@ fn merges_respect_borders_groups_sizes_and_workers(seed: u64) {
     let mut starts: Vec<u16> = regions.map(|shard| shard.keys.start).collect();
     starts.sort_unstable();
     let kept = [0, 2_000, 4_000, 5_000, 6_000, 7_000, 8_000, 9_000];
-    assert_eq!(
-        starts, kept,
-        "only small, quiet neighbors merge, across automatic borders"
+    assert!(
+        starts == kept,
+        "only small, quiet neighbors merge, across automatic borders: {starts:?}"
     );
-    assert_eq!(model.count(Slots), 10, "each worker can lead two shards");
+    assert_slot_shards(&model, 10);
 }
 
 fn a_requested_merge_needs_no_scheduler(seed: u64) {
@@ -479,7 +516,7 @@ fn a_requested_merge_needs_no_scheduler(seed: u64) {
     assert!(merged.members.keys().eq(&stores), "the smaller shard moves");
     model.split(Slots, 2_048, false);
     model.run(10);
-    assert_eq!(model.count(Slots), 8, "a request ends with its merge");
+    assert!(model.count(Slots) == 8, "a request ends with its merge");
 }
 
 /// M6.
@@ -501,11 +538,10 @@ fn any_steady_load_comes_to_rest(seed: u64) {
         Vec::from_iter((0..count).map(spread))
     };
     (model.reads, model.writes, model.data) = (spreads(14), spreads(13), spreads(30));
-    // Noise may tip a close decision at any time, so a few late orders are allowed, but no stream of them.
-    model.run(400);
-    let orders = model.latest_orders(200);
+    model.run(600);
+    let orders = model.latest_orders(400);
     assert!(
-        orders.len() <= 8,
+        orders.is_empty(),
         "the schedulers come to rest, seed {seed}: {orders:?}"
     );
 }
