@@ -2,12 +2,10 @@
 //!
 //! Databases 1 to 15 normally live in the shard that has slot 0. A dedicated shard is split from that shard,
 //! and has the same rows and accepts the same requests. So a request still names slot 0, and its database
-//! number decides which shard gets it. [`staging`] copies a database that has keys before that split, and [`code`]
-//! completes the calls of scripts that are under way at it.
+//! number decides which shard gets it. [`staging`] copies a database that has keys before that split.
 //!
 //! Codes such as I4 name rules in `docs/internals/rules.md`.
 
-pub mod code;
 pub mod staging;
 
 use bytes::Bytes;

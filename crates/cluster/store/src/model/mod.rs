@@ -68,6 +68,7 @@ pub(crate) use reading::{Found, Reading};
 pub use redis::audience::Audience;
 pub use redis::blocked::{Blocked, BlockedStep, hold_timeout_ms, is_worth_repeating};
 pub use redis::code_cache::CodeCache;
+pub(crate) use redis::missing_code::{CodeFetch, CodeObstacle};
 pub(crate) use redis::moving::{Duty, next_step as next_step_of_move};
 pub(crate) use redis::overlay::{Change, Executor, LogState, Overlaid};
 pub(crate) use redis::participant::prepared;

@@ -13,8 +13,6 @@ use quorate_storage::engine::{EngineError, View, WriteBatch};
 
 use crate::records::descriptor::Descriptor;
 
-pub(crate) use quorate_model_redis::dedicated::code::{CodeFetch, CodeObstacle};
-
 /// The spaces from this one on hold the copies of moving databases, and are never allocated.
 pub(crate) const FIRST_STAGING_SPACE: Space = dedicated::FIRST_STAGING_SPACE;
 

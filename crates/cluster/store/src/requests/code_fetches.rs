@@ -11,7 +11,7 @@ use quorate_proto::Answer;
 
 use super::ordering_queues::OrderingQueues;
 use crate::api::{ClientOutcome, ClientRequest, RequestId, Requester};
-use crate::model::unsplittables::CodeFetch;
+use crate::model::CodeFetch;
 use crate::pending::routed::OrderingQueueKey;
 use crate::shards::Shards;
 

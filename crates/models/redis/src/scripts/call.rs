@@ -56,7 +56,8 @@ impl<'a> ScriptCall<'a> {
     pub const EXPECTS_STORED_CODE: u8 = 8;
 
     /// Whether the call has the flag [`Self::EXPECTS_STORED_CODE`].
-    pub(crate) fn expects_stored_code(&self) -> bool {
+    #[must_use]
+    pub fn expects_stored_code(&self) -> bool {
         (self.caller.first()).is_some_and(|flags| flags & Self::EXPECTS_STORED_CODE != 0)
     }
 

@@ -141,7 +141,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "I7: a SCRIPT LOAD in a transaction that follows the split is acknowledged and lost",
         suite: "batches",
         check: "a command has the reply that the scene expects",
-        file: "crates/models/redis/src/dedicated/code.rs",
+        file: "crates/cluster/store/src/model/redis/missing_code.rs",
         original: ".any(|command| `is_on_stored_code(command)`)",
         replacement: "false",
     },

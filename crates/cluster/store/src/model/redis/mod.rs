@@ -23,6 +23,7 @@
 //! | `idle` | how long the shard may hibernate (rules Z) |
 //! | `counting` | building the key statistics |
 //! | `moving` | copying a database for a dedicated shard (rules I) |
+//! | `missing_code` | adding their code to the calls of scripts that are under way when a database moves (I7) |
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 
@@ -39,6 +40,7 @@ mod idle;
 mod key_reads;
 pub(super) mod listings;
 pub(super) mod long_replies;
+pub(super) mod missing_code;
 pub(super) mod moving;
 pub(super) mod overlay;
 pub(super) mod pace;

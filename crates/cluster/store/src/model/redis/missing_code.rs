@@ -8,19 +8,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use quorate_model_redis::commands::cached_code::CodeKind;
+use quorate_model_redis::commands::functions::{Code, FIND_FUNCTIONS, is_on_libraries};
+use quorate_model_redis::commands::{FIND_SCRIPT, FORGET_SCRIPTS, SCRIPTS_EXIST};
+use quorate_model_redis::scripts::{ScriptCall, ScriptMode};
 use quorate_proto::{ForwardBody, Op, Query, Reply, Run, RunIn, Token};
-
-use crate::commands::cached_code::CodeKind;
-use crate::commands::functions::{Code, FIND_FUNCTIONS, is_on_libraries};
-use crate::commands::{FIND_SCRIPT, FORGET_SCRIPTS, SCRIPTS_EXIST};
-use crate::scripts::{ScriptCall, ScriptMode};
 
 /// The most code that is added to one request. A message between nodes has this much room beside the largest request.
 const ADDED_BYTES_MAX: usize = 32 << 20;
 
 /// Why a request cannot go to a dedicated shard as it is.
 #[derive(Debug)]
-pub enum CodeObstacle {
+pub(crate) enum CodeObstacle {
     /// It calls code that it does not carry.
     Lacks(CodeFetch),
     /// It can run only where the code is stored: it reads or changes what is stored, or its calls have too much code.
@@ -29,8 +28,7 @@ pub enum CodeObstacle {
 
 impl CodeObstacle {
     /// Examines a request for a dedicated shard.
-    #[must_use]
-    pub fn of(body: &ForwardBody) -> Option<Self> {
+    pub(crate) fn of(body: &ForwardBody) -> Option<Self> {
         let commands = match body {
             ForwardBody::Write(op) => &op.commands()?.1.commands,
             ForwardBody::Read(Query::RunIn(run_in)) => &run_in.run.commands,
@@ -57,7 +55,7 @@ impl CodeObstacle {
 
 /// A read of the text of one script, or of the libraries of some functions.
 #[derive(Debug)]
-pub struct CodeFetch {
+pub(crate) struct CodeFetch {
     kind: CodeKind,
     /// The digest of the script, or the names of the functions.
     names: BTreeSet<Bytes>,
@@ -65,8 +63,7 @@ pub struct CodeFetch {
 
 impl CodeFetch {
     /// The request for the shard of slot 0.
-    #[must_use]
-    pub fn request(&self) -> ForwardBody {
+    pub(crate) fn request(&self) -> ForwardBody {
         let name = match self.kind {
             CodeKind::Script => FIND_SCRIPT,
             CodeKind::Function => FIND_FUNCTIONS,
@@ -81,8 +78,7 @@ impl CodeFetch {
     }
 
     /// Decodes the reply; `None` if it is an error.
-    #[must_use]
-    pub fn decode(self, reply: &Reply) -> Option<FetchedCode> {
+    pub(crate) fn decode(self, reply: &Reply) -> Option<FetchedCode> {
         let mut tokens = reply.tokens().peekable();
         if matches!(tokens.peek(), Some(Token::Error(_))) {
             return None;
@@ -109,7 +105,7 @@ impl CodeFetch {
 
 /// What a [`CodeFetch`] has found.
 #[derive(Debug)]
-pub struct FetchedCode {
+pub(crate) struct FetchedCode {
     kind: CodeKind,
     /// `None` for a script or function that does not exist.
     by_name: BTreeMap<Bytes, Option<Code>>,
@@ -118,7 +114,7 @@ pub struct FetchedCode {
 impl FetchedCode {
     /// Completes those calls of a request that lack this code. The request keeps its fingerprint, so its session still
     /// recognizes an earlier attempt.
-    pub fn add_to(&self, body: &mut ForwardBody) {
+    pub(crate) fn add_to(&self, body: &mut ForwardBody) {
         let run_in: &mut RunIn = match body {
             ForwardBody::Write(Op::RunIn(boxed)) => boxed.as_mut(),
             ForwardBody::Read(Query::RunIn(run_in)) => run_in,
