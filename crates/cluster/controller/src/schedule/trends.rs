@@ -15,6 +15,7 @@ use super::averages::{AMOUNT_MAX, Average, Phase, Work};
 use super::damper::Damper;
 use super::figures::{Disk, RoundTrips, ShardFigures, StoreFigures};
 use super::operators::{BEGIN_US, REST_US, Running};
+use super::usage::IDLE_US;
 use super::view::ClusterView;
 use super::{Findings, Operator};
 use crate::liveness::Liveness;
@@ -310,8 +311,12 @@ impl Trends {
                 .work
                 .take([trend.last[0], trend.last[1]], passed_us, window_us);
         }
+        // After a split or a merge, an average covers only a few reports, and is too far off to be held.
+        let is_young = |trend: &mut ShardTrend| {
+            (1..policy.load_window_us).contains(&trend.measured_us) && trend.last[0] >= IDLE_US
+        };
         let mut phase = self.phase;
-        if had_load {
+        if had_load && !self.all().any(is_young) {
             let all = self.all().map(|trend| &mut trend.work);
             phase.update(now_us, policy.load_window_us, all.collect());
         } else {
