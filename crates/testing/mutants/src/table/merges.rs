@@ -128,7 +128,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "replay-ignores-merges",
         breaks: "F6: a restore does not continue in a merged shard",
         suite: "restores",
-        check: "every time can be restored",
+        check: "a restore is a consistent cut at its time",
         file: "crates/archive/src/replay/spool.rs",
         original: "if `replay.merge(merge.ended, merge.merged)?`",
         replacement: "false",
