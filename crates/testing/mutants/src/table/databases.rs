@@ -10,7 +10,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "move-mirrors-nothing",
         breaks: "I2: a write of a row that was copied is lost at the split",
         suite: "batches",
-        check: "a command has the reply that the scene expects",
+        check: "a generation has one use",
         file: "crates/cluster/store/src/replica/execute.rs",
         original: "`mirror.repeat(&mut self.state.txn, written)?;`",
         replacement: "drop((mirror, written));",
