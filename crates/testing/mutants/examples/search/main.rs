@@ -221,7 +221,11 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
                     _ if suite == "batches" => batches::run(seed),
                     _ if suite == "scenes" => scenes::run(seed),
                     _ if suite == "schedulers" => schedulers::half_look_down(seed),
-                    _ if suite == "sizes" => sizes::SCENES[seed as usize % sizes::SCENES.len()](seed),
+                    _ if suite == "sizes" => {
+                        // Each scene gets odd and even seeds, which have different numbers of workers.
+                        let count = sizes::SCENES.len();
+                        sizes::SCENES[seed as usize % count](seed.div_ceil(count as u64))
+                    }
                     _ if suite == "timing" => timing::cut_off_a_patient_leader(seed),
                     _ if suite == "key-spaces" => key_spaces::run(seed),
                     _ if suite == "merges" => merges::SCENES[seed as usize % merges::SCENES.len()](seed),
