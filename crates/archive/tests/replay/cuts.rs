@@ -3,13 +3,19 @@
 
 use bytes::Bytes;
 use quorate_proto::ordered::{KeyRange, OrderedWrite};
+use quorate_proto::{BatchId, Decide, Finish, LockToken, Op, Prepare};
 use quorate_request::{Address, KeySpace, Span};
+use quorate_store::FIRST;
 
-use super::workload::{Workload, commit, prewrite, timestamp};
-use super::world::World;
+use super::workload::{Workload, commit, prewrite, row, timestamp};
+use super::world::{COORDINATOR, World};
 
 /// Restores a generated history to many times. Its leaders' clocks agree, or differ a little, or by hours.
 pub(crate) fn run(seed: u64) {
+    // Generated histories hardly ever have this case.
+    if seed == 0 {
+        leave_out_a_chain_of_batches();
+    }
     let skew_ms = [0, 60, 250, 7_200_000][seed as usize % 4];
     let Workload {
         mut world, transfers, ..
@@ -60,6 +66,61 @@ pub(crate) fn run(seed: u64) {
             );
         }
     }
+}
+
+/// Commits and finishes a batch that sets two keys in different shards.
+fn commit_batch(world: &mut World, lane: u8, keys: [&str; 2]) {
+    let (coordinator, term) = (COORDINATOR, FIRST.1);
+    let batch = BatchId {
+        coordinator,
+        lane,
+        term,
+        number: lane.into(),
+    };
+    let places = keys.map(|key| Address::hashed(key.as_bytes()));
+    for (key, at) in keys.into_iter().zip(places.clone()) {
+        let shard = world.holder(&at);
+        let prepare = Prepare {
+            at,
+            batch,
+            lock_token: LockToken { shard, term },
+            flushes: false,
+            changes: vec![row(key, "1")],
+            publications: Vec::new(),
+            answers: Vec::new(),
+            generation: 0,
+            frees_space: false,
+        };
+        world.write(shard, Op::Prepare(Box::new(prepare)));
+    }
+    let decide = Decide {
+        commits: Some((batch, places.iter().map(Address::slot).collect())),
+        forgets: Vec::new(),
+    };
+    world.write(coordinator, Op::Decide(Box::new(decide)));
+    for at in places {
+        let (shard, commits) = (world.holder(&at), true);
+        world.write(shard, Op::Finish(Box::new(Finish { at, batch, commits })));
+    }
+}
+
+/// The first batch is left out, because the clock of `a`'s shard is ahead. So the log of `b`'s shard ends before its Finish,
+/// and lacks the Prepare of the second batch, which `c`'s shard must then not finish either.
+fn leave_out_a_chain_of_batches() {
+    let mut world = World::new();
+    world.split(Address::hashed(b"c")).unwrap();
+    world.round();
+    world.round();
+    let ahead = world.holder(&Address::hashed(b"a"));
+    world.logs.get_mut(&ahead).unwrap().skew_ms = 1000;
+    commit_batch(&mut world, 1, ["a", "b"]);
+    commit_batch(&mut world, 2, ["{b}x", "c"]);
+    let time_ms = world.now_ms;
+    let keys = world.store().restore(time_ms).unwrap().redis;
+    assert!(
+        keys.is_empty(),
+        "a restore is a consistent cut at its time\n    {keys:?}"
+    );
 }
 
 #[test]

@@ -98,7 +98,7 @@ fn on_key(key: &str, write: OrderedWrite) -> Step {
 }
 
 /// A string's row as a Prepare carries it: without the shard's prefix.
-fn row(key: &str, value: &str) -> (Bytes, Option<Bytes>) {
+pub(crate) fn row(key: &str, value: &str) -> (Bytes, Option<Bytes>) {
     let mut row = kv::data_key(kv::Space(0), key.as_bytes());
     row.drain(1..5);
     (row.into(), Some(format!("\0{value}").into()))

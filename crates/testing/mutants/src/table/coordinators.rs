@@ -38,7 +38,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "pattern-is-torn",
         breaks: "C15: SORT sees one key from before a batch and another from after it",
         suite: "holds",
-        check: "a read by pattern",
+        check: "a read by pattern is not torn",
         file: "crates/cluster/store/src/model/redis/sequencer.rs",
         original: "> 1 || `may_use_undeclared_keys(run)`",
         replacement: "false",

@@ -1,7 +1,7 @@
 //! Counts the round trips of an MSET while another client's transaction is slow. The cluster is quiet and has its default
 //! settings, and the MSET is first sent together with the slow request.
 
-use quorate_sim::script::{MILLISECOND, Verdict};
+use quorate_sim::script::{BatchStep, MILLISECOND, Verdict};
 use quorate_sim::{SECOND, Violation, World};
 
 use super::Played;
@@ -160,19 +160,24 @@ fn a_slow_script_does_not_keep_the_others_of_its_batch(seed: u64) -> Played {
     stage.end()
 }
 
-/// Both come in one turn of the coordinator, which cannot know yet whether the script is slow.
+/// Both wait for the keys of an earlier batch, so they can begin at the same moment. The coordinator cannot know yet
+/// whether the script is slow.
 fn a_script_shares_no_batch_with_unrelated_commands(seed: u64) -> Played {
-    let mut stage = delayed(seed, 1)?;
+    let mut stage = Stage::punctual(seed)?;
     let script = "return~redis.call('set','a',1)";
     stage.ask(COORDINATOR, &format!("script load {script}"))?;
     let committed = |stage: &Stage| stage.world.counters(COORDINATOR).unwrap().batches_committed;
     for (command, batches) in [
-        ("mset a 1 b 1".into(), "1"),
-        (format!("eval {script} 2 a b"), "2"),
+        ("mset a 1 b 1".into(), "2"),
+        (format!("eval {script} 2 a b"), "3"),
     ] {
-        stage.world.run_for(10 * TRIP_US)?;
+        stage.pass(100)?;
         let before = committed(&stage);
-        for sent in [command.as_str(), "mset c 1 f 1"].map(|command| stage.send(COORDINATOR, command)) {
+        let (earlier, prepare) = stage.stop_at(BatchStep::Prepare, "mset a 0 b 0 c 0")?;
+        let [one, other] = [command.as_str(), "mset c 1 f 1"].map(|command| stage.send(COORDINATOR, command));
+        stage.pass(30)?;
+        stage.deliver(prepare);
+        for sent in [earlier, one, other] {
             expect(&stage.reply(sent)?, "OK")?;
         }
         expect(&(committed(&stage) - before).to_string(), batches)?;

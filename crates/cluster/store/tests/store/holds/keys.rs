@@ -31,6 +31,7 @@ scenes! {
     a_lock_does_not_grow_over_the_key_of_another
     a_read_of_two_keys_is_not_torn_by_a_batch
     a_read_by_pattern_is_not_torn_by_a_batch
+    a_read_by_pattern_is_not_torn_after_it_was_parked
 }
 
 /// Batch `number` of the coordinator with that id, in lane 1.
@@ -295,13 +296,29 @@ fn a_read_of_two_keys_is_not_torn_by_a_batch(scene: &mut Scene) {
 
 /// The same with a read that declares only one of its keys.
 fn a_read_by_pattern_is_not_torn_by_a_batch(scene: &mut Scene) {
+    read_by_pattern(scene, |scene, sort| {
+        scene.cluster.ask(scene.leader, 1, incr("b"));
+        scene.cluster.ask(scene.leader, 1, sort);
+    });
+}
+
+/// The read has a connection of its own. It waits for another connection's write, because a lock has parked it.
+fn a_read_by_pattern_is_not_torn_after_it_was_parked(scene: &mut Scene) {
+    read_by_pattern(scene, |scene, sort| {
+        scene.held(lock(of(88, 1), &["{a}w"]));
+        assert_eq!(scene.ask([incr("b"), sort]), []);
+        assert_eq!(scene.ask([end(of(88, 1), false)]), [OK]);
+    });
+}
+
+/// `send` makes the read wait for an increment of `b`, while nothing is committed.
+fn read_by_pattern(scene: &mut Scene, send: fn(&mut Scene, ForwardBody)) {
     let push = command(&["rpush", "{a}list", "x", "y"]).into_body(0, true);
     assert_eq!(scene.ask([push]).len(), 1);
     scene.held(lock(of(89, 1), &["c"]));
     scene.stall(true);
     let sort = command(&["sort_ro", "{a}list", "by", "nosort", "get", "{a}*"]);
-    scene.cluster.ask(scene.leader, 1, incr("b"));
-    scene.cluster.ask(scene.leader, 1, sort.into_body(0, false));
+    send(scene, sort.into_body(0, false));
     let prepare = lock_key(scene, of(90, 1), "{a}y");
     assert_eq!(scene.ask([put("{a}x", "5"), preparing(prepare)]), []);
     scene.stall(false);
