@@ -415,9 +415,11 @@ impl Batch {
         });
         // In earlier cluster versions a leader does not report its clock, so this node's clock is used instead.
         let timed = timed.or_else(|| Some((LockedSlots::of(answer)?, times.wall_ms, times.mono_us)));
-        let Some((held, wall_ms, asked_us)) = timed.filter(|(held, ..)| self.participants.join(held)) else {
+        let Some((mut held, wall_ms, asked_us)) = timed.filter(|(held, ..)| self.participants.join(held))
+        else {
             return self.fail(End::Refused);
         };
+        self.participants.drop_repeated_view(&mut held);
         self.participants.succeeded(slot);
         if !self.waits_for_locks() {
             pace.note_answer(held.lock_token.shard, times.mono_us - self.asked_us);

@@ -28,6 +28,8 @@ pub(super) struct Participants {
     batch: BatchId,
     /// The slot range and lock token of each locked shard, by its first slot.
     held: BTreeMap<u16, (Range<u16>, LockToken)>,
+    /// The first slots of the shards that have answered with a view.
+    viewed: BTreeSet<u16>,
     /// The routing slots of the requests that have not succeeded yet.
     awaited: BTreeSet<u16>,
     renewed_us: u64,
@@ -42,6 +44,7 @@ impl Participants {
         Self {
             batch,
             held: BTreeMap::new(),
+            viewed: BTreeSet::new(),
             awaited: BTreeSet::new(),
             renewed_us: now_us,
             silence_us: LockSlots::SILENCE_US_MAX,
@@ -128,6 +131,13 @@ impl Participants {
             Some((_, known)) if known.0.end > new.0.start => *known == new,
             _ => self.held.insert(new.0.start, new).is_none(),
         }
+    }
+
+    /// Drops the view from an answer if its shard has given one already. The requests for two shards both reach the one into
+    /// which they have just been merged, and a backup would read its keys twice.
+    pub(super) fn drop_repeated_view(&mut self, held: &mut LockedSlots) {
+        let first_slot = held.span.slots().start;
+        held.view.take_if(|_| !self.viewed.insert(first_slot));
     }
 
     pub(super) fn succeeded(&mut self, slot: u16) {
