@@ -36,6 +36,7 @@ use crate::replica::consensus::new_core;
 use crate::replica::stage::{Stage, Untrusted, VotersTerm};
 use crate::replica::steps::Place;
 use crate::shards::Shards;
+use crate::shards::shard_map::ask_about_shard;
 
 /// Ticks between two questions to a voter that has not answered.
 const ASK_TICKS: u64 = 3;
@@ -222,9 +223,7 @@ fn ask_terms(host: &mut Host, replica: &Replica) {
         return;
     };
     let shard = replica.descriptor().shard;
-    for store in replica.stores_to_ask() {
-        host.send((store, PeerMessage::ShardQuery { shard }));
-    }
+    ask_about_shard(host, replica);
     for (to, store) in Voters::of(replica).missing(answers) {
         let query = TermQuery {
             shard,

@@ -12,7 +12,7 @@
 pub(crate) mod awake;
 mod no_leader;
 pub(crate) mod router;
-mod shard_map;
+pub(crate) mod shard_map;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};

@@ -14,6 +14,7 @@ use quorate_proto::{Membership, PeerMessage, ShardInfo, replaces};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::host::Host;
+use crate::replica::Replica;
 use crate::shards::Shards;
 use crate::time::Times;
 
@@ -23,6 +24,18 @@ const TELL_TICKS: u64 = 20;
 const ASK_TICKS: u64 = 10;
 /// Election timeouts without a leader after which a replica starts to ask.
 const SILENT_TIMEOUTS: u64 = 3;
+
+/// Asks other stores what they know of a replica's shard.
+pub(crate) fn ask_about_shard(host: &mut Host, replica: &Replica) {
+    let (shard, mut stores) = (replica.descriptor().shard, replica.stores_to_ask());
+    // A replica without state knows no member. If its shard has been merged, no leader will ever contact it (F3).
+    if stores.is_empty() && !replica.is_initialized() {
+        stores.extend(host.peers.all_up());
+    }
+    for store in stores {
+        host.send((store, PeerMessage::ShardQuery { shard }));
+    }
+}
 
 impl Shards {
     /// Sends a store what is known of a shard, from the replica here or the tombstone of one (M4).
@@ -81,10 +94,7 @@ impl Shards {
         let heard = replica.lease.heard_at_us().unwrap_or(host.process.started_us());
         let silent_us = host.options.election_timeout_us() * SILENT_TIMEOUTS;
         if times.mono_us >= heard.max(host.process.started_us()).saturating_add(silent_us) {
-            let shard = replica.descriptor().shard;
-            for store in replica.stores_to_ask() {
-                host.send((store, PeerMessage::ShardQuery { shard }));
-            }
+            ask_about_shard(host, replica);
         }
     }
 
