@@ -10,10 +10,11 @@ use quorate_storage::{ShardId, StoreId};
 use quorate_store::ClientOutcome;
 
 use self::races::{
-    a_frozen_leader_serves_no_read_under_its_lease, a_merge_is_rolled_back_if_one_freeze_is_not_durable,
-    a_merge_is_rolled_back_if_one_replica_is_not_frozen,
+    a_backup_gets_one_view_of_a_merged_shard, a_frozen_leader_serves_no_read_under_its_lease,
+    a_merge_is_rolled_back_if_one_freeze_is_not_durable, a_merge_is_rolled_back_if_one_replica_is_not_frozen,
     a_merged_shard_has_the_counts_and_generations_of_both,
-    a_write_behind_the_freeze_runs_only_in_the_merged_shard, rows_are_not_copied_among_garbage,
+    a_write_behind_the_freeze_runs_only_in_the_merged_shard, replicas_without_state_learn_of_their_merge,
+    rows_are_not_copied_among_garbage,
 };
 use super::key_spaces;
 use super::support::{change, close};
@@ -466,6 +467,8 @@ scenes! {
     a_merged_shard_has_the_counts_and_generations_of_both,
     a_merged_region_has_the_higher_safe_point,
     rows_are_not_copied_among_garbage,
+    a_backup_gets_one_view_of_a_merged_shard,
+    replicas_without_state_learn_of_their_merge,
     #[ignore = "long"]
     a_merge_outlasts_a_crash_at_each_step,
     #[ignore = "long"]

@@ -2,7 +2,7 @@
 //! docs/internals/rules.md).
 
 use quorate_proto::{ForwardBody, Manage, MergeBody, Op, PeerMessage};
-use quorate_sim::script::{FilterId, MILLISECOND, MessageKind, Verdict};
+use quorate_sim::script::{Connection, FilterId, MILLISECOND, MessageKind, Verdict};
 use quorate_sim::{Call, SECOND, Setup, Violation, World};
 use quorate_storage::ShardId;
 use quorate_store::kv::slot_of;
@@ -22,16 +22,44 @@ fn key_in(world: &World, shard: u64) -> String {
         .expect("the shard has many slots")
 }
 
-/// Adds members to a set. More than 128 are stored in a row each, under a generation.
-fn fill_set(world: &mut World, key: &str, members: usize) -> Result<(), Violation> {
+fn connect(world: &mut World) -> Result<Connection, Violation> {
     let until_us = world.now_us() + PATIENCE_US;
-    let connection = loop {
+    loop {
         assert!(world.now_us() < until_us, "the node takes no connection");
         match world.connect(0) {
-            Some(connection) => break connection,
+            Some(connection) => return Ok(connection),
             None => world.run_for(100 * MILLISECOND)?,
         }
-    };
+    }
+}
+
+/// Begins to merge two shards, and holds that up when all replicas are frozen, until the filter is removed.
+fn freeze_both(world: &mut World, [left, right]: [u64; 2]) -> Result<FilterId, Violation> {
+    let unready = world.filter(|passing| match passing.message {
+        PeerMessage::Merge(message) if matches!(message.body, MergeBody::Ready { .. }) => Verdict::Drop,
+        _ => Verdict::Pass,
+    });
+    begin_merge(world, left, right)?;
+    world.run_for(300 * MILLISECOND)?;
+    world.wait_until("both shards stay frozen while a merge is open", SECOND, |world| {
+        let is_frozen = |node, shard| world.replica(node, shard).is_some_and(|of| of.frozen);
+        (0..3).all(|node| is_frozen(node, left) && is_frozen(node, right))
+    })?;
+    Ok(unready)
+}
+
+/// Two shards on three nodes, whose election timeout is so long that a merge can be held up without being rolled back.
+fn patient(seed: u64) -> Result<World, Violation> {
+    let mut setup = Setup::new(3).shards(2).seed(seed);
+    setup.plan.store.election_ticks = 50;
+    let mut world = ready(setup)?;
+    world.wait_until("the keys are converted", PATIENCE_US, World::is_converted)?;
+    Ok(world)
+}
+
+/// Adds members to a set. More than 128 are stored in a row each, under a generation.
+fn fill_set(world: &mut World, key: &str, members: usize) -> Result<(), Violation> {
+    let connection = connect(world)?;
     let words = ["SADD".to_owned(), key.to_owned()].into_iter();
     let command = words.chain((0..members).map(|n| n.to_string())).collect();
     world.say(connection, &[command]);
@@ -54,10 +82,13 @@ fn withhold(world: &mut World, kind: MessageKind, shard: u64, to: usize) -> Filt
 
 /// A node that leads neither of the two shards.
 fn follower_of_both(world: &mut World) -> Result<usize, Violation> {
-    let leaders = [world.await_leader(1)?, world.await_leader(2)?];
-    Ok((0..3)
-        .find(|node| !leaders.contains(node))
-        .expect("there are three nodes"))
+    Ok(third_node([world.await_leader(1)?, world.await_leader(2)?]))
+}
+
+fn third_node(others: [usize; 2]) -> usize {
+    (0..3)
+        .find(|node| !others.contains(node))
+        .expect("there are three nodes")
 }
 
 /// Begins a merge that must be rolled back, and waits until the left leader has done that.
@@ -73,12 +104,9 @@ fn attempt_in_vain(world: &mut World) -> Result<(), Violation> {
 
 /// F1. The right leader does not hear of the decision. Its lease still holds when the merged shard takes a write.
 pub(super) fn a_frozen_leader_serves_no_read_under_its_lease(seed: u64) -> Result<(), Violation> {
-    let mut setup = Setup::new(3).shards(2).seed(seed);
-    setup.plan.store.election_ticks = 50;
-    let mut world = ready(setup)?;
+    let mut world = patient(seed)?;
     let left_leader = world.await_leader(1)?;
     let deaf = (left_leader + 1) % 3;
-    world.wait_until("the keys are converted", PATIENCE_US, World::is_converted)?;
     world.ask_transfer(2, deaf);
     world.wait_until("the leader changes", PATIENCE_US, |world| {
         world.followed_leader(2) == Some(deaf)
@@ -86,16 +114,7 @@ pub(super) fn a_frozen_leader_serves_no_read_under_its_lease(seed: u64) -> Resul
     let (key, client) = (key_in(&world, 2), world.client("a"));
     assert!(world.ask(client, Call::put(&key, "old"))?.is_done());
 
-    let unready = world.filter(|passing| match passing.message {
-        PeerMessage::Merge(message) if matches!(message.body, MergeBody::Ready { .. }) => Verdict::Drop,
-        _ => Verdict::Pass,
-    });
-    begin_merge(&mut world, 1, 2)?;
-    world.run_for(300 * MILLISECOND)?;
-    world.wait_until("both shards stay frozen while a merge is open", SECOND, |world| {
-        let is_frozen = |node, shard| world.replica(node, shard).is_some_and(|of| of.frozen);
-        (0..3).all(|node| is_frozen(node, 1) && is_frozen(node, 2))
-    })?;
+    let unready = freeze_both(&mut world, [1, 2])?;
     world.unfilter(unready);
     let deafness = world.filter(move |passing| match passing.kind() {
         MessageKind::Merge => Verdict::Pass,
@@ -110,6 +129,66 @@ pub(super) fn a_frozen_leader_serves_no_read_under_its_lease(seed: u64) -> Resul
     world.run_for(50 * MILLISECOND)?;
     world.unfilter(deafness);
     assert!(world.finish(read)?.is_done());
+    close(world)
+}
+
+/// The coordinator asks both shards for a view while they are frozen, so both of its requests reach the merged shard.
+pub(super) fn a_backup_gets_one_view_of_a_merged_shard(seed: u64) -> Result<(), Violation> {
+    let mut world = patient(seed)?;
+    let connection = connect(&mut world)?;
+    let words = |text: &str| vec![text.split(' ').map(str::to_owned).collect()];
+    // This creates the coordinator.
+    world.say(connection, &words("msetnx a 1 b 1"));
+    world.wait_until("a transaction runs", PATIENCE_US, |world| {
+        world.replies(connection) == ["1"]
+    })?;
+    let unready = freeze_both(&mut world, [1, 2])?;
+    world.say(connection, &words("quorate backup moment 0"));
+    world.run_for(20 * MILLISECOND)?;
+    world.unfilter(unready);
+    world.wait_until("a backup begins", PATIENCE_US, |world| {
+        world.replies(connection).len() == 2
+    })?;
+    let views = &world.replies(connection)[1];
+    assert!(
+        views.starts_with("[[") && !views.contains("] ["),
+        "a backup has each shard once\n    {views}"
+    );
+    close(world)
+}
+
+/// F3. A store loses its engine after the merge is proposed, and is down when it is committed. It comes back
+/// with replicas that know no other member, and no leader of the two shards is left to contact them.
+pub(super) fn replicas_without_state_learn_of_their_merge(seed: u64) -> Result<(), Violation> {
+    let mut world = patient(seed)?;
+    // A store would rebuild a shard that it was bootstrapped with from its log, so this takes one that a split has made.
+    let child = split(&mut world, 1, 4_000)?;
+    let leaders = [world.await_leader(1)?, world.await_leader(child)?];
+    let (leader, lost) = (leaders[0], third_node(leaders));
+    let unready = freeze_both(&mut world, [1, child])?;
+    let late = world.filter(move |passing| match passing.kind() {
+        MessageKind::AppendResponse if passing.to == leader && passing.shard() == Some(ShardId(1)) => {
+            Verdict::Drop
+        }
+        MessageKind::SnapshotChunk if passing.to == lost => Verdict::Drop,
+        _ => Verdict::Pass,
+    });
+    world.unfilter(unready);
+    world.run_for(100 * MILLISECOND)?;
+    assert!(world.lose_engine(lost));
+    world.start_all();
+    // The store recreates its replicas, and makes that durable.
+    world.run_for(700 * MILLISECOND)?;
+    let applied = world.replica(lost, child).map(|right| right.applied.0);
+    assert_eq!(applied, Some(0));
+    world.crash(lost);
+    world.unfilter(late);
+    world.wait_until("the others merge", SECOND, |world| !world.shards().contains(&1))?;
+    world.run_for(3 * SECOND)?;
+    world.start_all();
+    world.wait_until("the replicas of merged shards end", PATIENCE_US, |world| {
+        world.replica(lost, 2).is_some() && [1, child].iter().all(|old| world.replica(lost, *old).is_none())
+    })?;
     close(world)
 }
 
