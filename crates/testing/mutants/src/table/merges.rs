@@ -136,7 +136,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "merges",
         name: "merged-shard-is-viewed-twice",
-        breaks: "F3: a backup that begins during a merge has the merged shard's keys twice",
+        breaks: "F7: a backup that begins during a merge has the merged shard's keys twice",
         suite: "merges",
         check: "a backup has each shard once",
         file: "crates/cluster/store/src/model/coordinator/participants.rs",
