@@ -129,14 +129,14 @@ impl<R> Reads<R> {
         !(self.new.is_empty() && self.rounds.is_empty())
     }
 
-    /// Takes the reads that are late, except for those that came in this iteration of the event loop.
+    /// Takes the reads that are late, wherever they wait.
     pub fn take_late(&mut self, is_late: impl Fn(&R) -> bool) -> Vec<R> {
         let mut late = Vec::new();
-        self.rounds.retain(|_, reads| {
+        for reads in self.rounds.values_mut().chain([&mut self.new]) {
             let some = reads.extract_if(.., |waiting| is_late(&waiting.read));
             late.extend(some.map(|waiting| waiting.read));
-            !reads.is_empty()
-        });
+        }
+        self.rounds.retain(|_, reads| !reads.is_empty());
         self.confirmed.retain(|_, reads| {
             late.extend(reads.extract_if(.., |read| is_late(read)));
             !reads.is_empty()

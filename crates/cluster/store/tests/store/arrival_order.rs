@@ -3,7 +3,7 @@
 //! `Scene::ask` sends each request on a connection of its own.
 
 use quorate_proto::{Answer, ForwardBody, Op, Query};
-use quorate_store::{FastPath, RequestId, kv};
+use quorate_store::{ClientOutcome, FastPath, Input, RequestId, kv};
 
 use super::jobs::{Caller, script};
 use super::scene::*;
@@ -18,6 +18,7 @@ scenes! {
     a_read_gives_up_on_a_write_that_stalls
     a_read_gives_up_on_a_script_that_stalls
     a_read_with_a_short_timeout_gives_up_in_time
+    a_read_that_gives_up_after_a_pause_times_out_at_once
 }
 
 const DELETED: Answer = Answer::Int(1);
@@ -112,4 +113,18 @@ fn a_read_with_a_short_timeout_gives_up_in_time(scene: &mut Scene) {
     scene.timeout_ms = 200;
     assert_eq!(scene.ask([get("a")]), []);
     assert_eq!(scene.after(3), [value("1")]);
+}
+
+/// The pause also ends the lease, so the read must wait for a round of heartbeats when it leaves the script's queue.
+fn a_read_that_gives_up_after_a_pause_times_out_at_once(scene: &mut Scene) {
+    assert_eq!(scene.ask([script(&["set", "a", "5"]).into_body(0, true)]), []);
+    scene.timeout_ms = 200;
+    assert_eq!(scene.ask([get("a")]), []);
+    scene.cluster.times.mono_us += 5_000_000;
+    scene.input(Input::Tick);
+    let replies = &scene.store().effects().replies;
+    assert!(
+        matches!(replies[..], [(_, ClientOutcome::NotApplied(_))]),
+        "{replies:?}"
+    );
 }

@@ -79,7 +79,9 @@ fn all_are_found_wherever_they_wait() {
         reads
     };
     assert_eq!(everywhere().take_all(), [3, 1, 2]);
-    let mut reads = everywhere();
-    assert_eq!(reads.take_late(|read| *read == 2), [2]);
-    assert_eq!(reads.take_all(), [3, 1]);
+    for (late, others) in [(1, [3, 2]), (2, [3, 1]), (3, [1, 2])] {
+        let mut reads = everywhere();
+        assert_eq!(reads.take_late(|read| *read == late), [late]);
+        assert_eq!(reads.take_all(), others);
+    }
 }

@@ -57,4 +57,13 @@ pub(super) const MUTANTS: &[Mutant] = &[
         replacement: "quorate_raft::Index(u64::MAX - 1)",
         ..BASE
     },
+    Mutant {
+        name: "read-without-a-round-is-never-late",
+        breaks: "a read that waits for the next round of heartbeats misses its deadline",
+        check: "a read that gives up after a pause",
+        file: "crates/replication/member/src/reads.rs",
+        original: "for reads in `self.rounds.values_mut().chain([&mut self.new])` {",
+        replacement: "self.rounds.values_mut().chain(None)",
+        ..BASE
+    },
 ];
