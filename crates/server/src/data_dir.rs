@@ -5,6 +5,7 @@
 //! DIR/STORE        identity: magic, version, cluster, store, incarnation, checksum (P8)
 //! DIR/PEERS        the peers' addresses, a line each
 //! DIR/SETTINGS     see `remembered.rs`
+//! DIR/REGIONS      see `grpc/history_file.rs`
 //! DIR/JOINING      the incarnation of a store that asks a cluster for an id
 //! DIR/log/         the Raft log
 //! DIR/engine/      the state engine

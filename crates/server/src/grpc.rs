@@ -3,6 +3,7 @@
 //! There are as many threads as workers, and each accepts connections on all ports. Its single-threaded runtime runs
 //! tasks in the order in which they become ready, so the responses from one reactor turn share a socket write.
 
+mod history_file;
 mod map;
 mod metrics;
 
@@ -97,18 +98,21 @@ pub(crate) fn spawn(
         listeners.push((port.space, descriptors::listen(port.listen).map_err(failed)?));
         tracing::info!(key_space = %port.space, address = %port.listen, "serving gRPC");
     }
+    let mut saving = Some(history_file::keep_saved(config.data.clone(), keeper.subscribe()));
     let threads = workers
         .iter()
-        .map(|_| start_thread(&server, &listeners))
+        .map(|_| start_thread(&server, &listeners, saving.take()))
         .collect::<io::Result<_>>();
     threads
         .map(Threads)
         .map_err(RunError::os("starting a thread for gRPC"))
 }
 
+/// Starts a thread that accepts connections, and also runs `task`.
 fn start_thread(
     server: &Arc<Server>,
     listeners: &[(KeySpace, std::net::TcpListener)],
+    task: Option<impl Future<Output = ()> + Send + 'static>,
 ) -> io::Result<(oneshot::Sender<()>, JoinHandle<()>)> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -120,6 +124,9 @@ fn start_thread(
             *space,
             TcpListener::from_std(listener.try_clone()?)?,
         ));
+    }
+    if let Some(task) = task {
+        runtime.spawn(task);
     }
     let (shared, (running, stopped)) = (Arc::clone(&server.shared), oneshot::channel());
     let thread = std::thread::Builder::new().name("grpc".into()).spawn(move || {

@@ -4,8 +4,9 @@
 //! node reports itself as a stand-in leader. Clients then wait on it for the election, instead of using up their
 //! retries.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+mod history;
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_proto::ordered::KeyRange;
@@ -16,8 +17,6 @@ use crate::messages::metapb;
 
 /// Added to a store's id, it gives the peer id of a stand-in. No replica has such an id.
 const STAND_IN: u64 = 1 << 62;
-/// How many former versions of raw regions a node remembers.
-const FORMER_MAX: usize = 16_384;
 
 /// What a node knows of its cluster at one moment. It may be out of date: shards check the keys of each call themselves.
 #[derive(Debug)]
@@ -28,16 +27,7 @@ pub struct Map {
     /// Sorted by key space, then by key.
     regions: Vec<Located>,
     by_id: BTreeMap<u64, usize>,
-    /// The raw regions that only earlier maps had, oldest first. All maps of a node share the list.
-    former: Arc<Mutex<VecDeque<Former>>>,
-}
-
-/// A version of a region that a split, a merge or the rollback of one has ended.
-#[derive(Debug)]
-struct Former {
-    id: u64,
-    version: u64,
-    keys: KeyRange,
+    former: history::Former,
 }
 
 /// How clients reach a store.
@@ -75,40 +65,8 @@ impl Map {
             stores,
             regions,
             by_id,
-            former: Arc::default(),
+            former: history::Former::default(),
         }
-    }
-
-    /// Makes this map the successor of `older`, so that it remembers the raw regions which it no longer has. Some
-    /// clients scan by their first routes for ever, and after a merge the current regions do not show what those were.
-    #[must_use]
-    pub fn succeeding(mut self, older: &Self) -> Self {
-        self.former = Arc::clone(&older.former);
-        let mut former = older.former.lock().unwrap_or_else(PoisonError::into_inner);
-        for Located { region, keys, .. } in older.regions(KeySpace::Raw) {
-            let (id, version) = (region.shard.0, region.epoch.version);
-            if self
-                .by_id(id)
-                .is_none_or(|now| now.region.epoch.version != version)
-            {
-                if former.len() == FORMER_MAX {
-                    former.pop_front();
-                }
-                let keys = keys.clone();
-                former.push_back(Former { id, version, keys });
-            }
-        }
-        self
-    }
-
-    /// The keys of a raw region at a version that this map or an earlier one has had.
-    pub(crate) fn raw_keys_at(&self, id: u64, version: u64) -> Option<KeyRange> {
-        if let Some(now) = self.by_id(id).filter(|now| now.region.epoch.version == version) {
-            return (now.space == KeySpace::Raw).then(|| now.keys.clone());
-        }
-        let former = self.former.lock().unwrap_or_else(PoisonError::into_inner);
-        let found = former.iter().rfind(|of| (of.id, of.version) == (id, version));
-        found.map(|of| of.keys.clone())
     }
 
     pub(crate) fn by_id(&self, id: u64) -> Option<&Located> {
@@ -203,56 +161,5 @@ pub(crate) fn borders(space: KeySpace, keys: &KeyRange) -> KeyRange {
     KeyRange {
         start: border(&keys.start),
         end: border(&keys.end),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use quorate_proto::Epoch;
-    use quorate_request::Span;
-    use quorate_storage::ShardId;
-
-    use super::*;
-
-    /// A map of raw regions, each given by its id, version, first key and end.
-    fn map(regions: &[(u64, u64, &str, &str)]) -> Map {
-        let region = |&(id, version, start, end): &(u64, u64, &str, &str)| Region {
-            shard: ShardId(id),
-            span: Span::from_keys(KeySpace::Raw, start.as_bytes(), end.as_bytes()),
-            epoch: Epoch { conf_ver: 1, version },
-            members: Vec::new(),
-            leader: None,
-        };
-        Map::new(
-            1,
-            StoreId(1),
-            BTreeMap::new(),
-            regions.iter().map(region).collect(),
-        )
-    }
-
-    /// After the rollback the two regions look like the halves of the first one's version 2.
-    #[test]
-    fn the_keys_of_regions_are_remembered_over_a_rollback_and_a_merge() {
-        let split = map(&[(1, 2, "", "m"), (2, 2, "m", "")]);
-        let rolled_back = map(&[(1, 3, "", "m"), (2, 3, "m", "")]).succeeding(&split);
-        assert_eq!(rolled_back.raw_keys_at(1, 2), Some(KeyRange::new("", "m")));
-        let merged = map(&[(3, 4, "", "")]).succeeding(&rolled_back);
-        for version in [2, 3] {
-            assert_eq!(merged.raw_keys_at(1, version), Some(KeyRange::new("", "m")));
-            assert_eq!(merged.raw_keys_at(2, version), Some(KeyRange::new("m", "")));
-        }
-        assert_eq!(merged.raw_keys_at(3, 4), Some(KeyRange::default()));
-        assert_eq!(merged.raw_keys_at(1, 1), None);
-    }
-
-    #[test]
-    fn the_oldest_regions_are_forgotten() {
-        let versions = 1..=FORMER_MAX as u64 + 2;
-        let last = versions.fold(map(&[]), |older, version| {
-            map(&[(1, version, "", "")]).succeeding(&older)
-        });
-        let is_known = [1, 2].map(|version| last.raw_keys_at(1, version).is_some());
-        assert_eq!(is_known, [false, true]);
     }
 }

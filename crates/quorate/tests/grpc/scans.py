@@ -4,6 +4,7 @@ With MEGABYTES, at least 40, each key space gets that much data, and the slow ch
 A BASE_PORT of 0 stands for any that is free.
 """
 
+import contextlib
 import functools
 import pathlib
 import random
@@ -275,11 +276,20 @@ def each_raw_call_of_pythons_client_survives_a_stale_route():
 
 
 @check
-def a_raw_scan_of_pythons_client_survives_a_merge():
+def a_raw_scan_of_pythons_client_survives_a_merge_and_a_restart():
+    def scans():
+        # The client's connections break with the nodes, and it raises nothing more specific.
+        with contextlib.suppress(Exception):
+            return [client.scan(b"z", None, 999)]
+
     client = tikv_client.RawClient.connect(cluster.addresses("raw"))
     assert client.scan(b"z", None, 999) == ROWS
     until("the merge", lambda: cluster.attempt("MERGE", "raw", b"z050"))
     assert client.scan(b"z", None, 999) == ROWS
+    for number in cluster.numbers:
+        cluster.stop(number)
+    cluster.serve(BINARY)
+    assert until("a scan", scans, 60) == [ROWS]
 
 
 @check

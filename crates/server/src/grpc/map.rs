@@ -9,6 +9,7 @@ use quorate_storage::StoreId;
 use quorate_store::Store;
 use tokio::sync::watch;
 
+use super::history_file;
 use crate::agreement::AnnouncedSettings;
 use crate::config::ServerConfig;
 
@@ -24,8 +25,10 @@ impl MapKeeper {
     pub(crate) fn new(config: &ServerConfig, store: &Store) -> Option<Self> {
         config.grpc.first()?;
         let stores = BTreeMap::from([(store.id(), reach(&AnnouncedSettings::of(config, true)))]);
+        let first = map(store, &stores);
+        history_file::load(&config.data, &first);
         Some(Self {
-            newest: watch::Sender::new(Arc::new(map(store, &stores))),
+            newest: watch::Sender::new(Arc::new(first)),
             stores,
             routes_version: None,
         })

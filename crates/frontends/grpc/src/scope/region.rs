@@ -113,7 +113,7 @@ fn other_key_space(map: &Map, region_id: u64, has: KeySpace, wanted: KeySpace) -
 /// Where the region that begins at `start` ended when it had the version `known`. `regions` are the current ranges and
 /// versions, from that region on.
 ///
-/// This serves the versions that the node does not remember, as after its restart. A split gives both halves the next
+/// This serves the versions that the node does not remember, as after its upgrade. A split gives both halves the next
 /// version. So the regions are the leaves of a binary tree, and a version is a depth in it. Joining neighbours of equal
 /// version undoes the splits, from the last to the first. A merge or its rollback also raises a version, so after one
 /// the result may be too far, but never too near.
