@@ -153,4 +153,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
         original: "stores.is_empty() && `!replica.is_initialized()`",
         replacement: "false",
     },
+    Mutant {
+        area: "merges",
+        name: "request-outlives-its-shard",
+        breaks: "a request that names a merged shard waits until its deadline",
+        suite: "merges",
+        check: "a request ends with its shard",
+        file: "crates/cluster/store/src/requests/waiting.rs",
+        original: "|| `has_ended(shards, routed)`",
+        replacement: "false",
+    },
 ];

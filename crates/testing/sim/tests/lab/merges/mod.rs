@@ -13,6 +13,7 @@ use self::races::{
     a_backup_gets_one_view_of_a_merged_shard, a_frozen_leader_serves_no_read_under_its_lease,
     a_merge_is_rolled_back_if_one_freeze_is_not_durable, a_merge_is_rolled_back_if_one_replica_is_not_frozen,
     a_merged_shard_has_the_counts_and_generations_of_both,
+    a_request_for_a_frozen_shard_is_refused_when_the_shard_ends,
     a_write_behind_the_freeze_runs_only_in_the_merged_shard, replicas_without_state_learn_of_their_merge,
     rows_are_not_copied_among_garbage,
 };
@@ -469,6 +470,7 @@ scenes! {
     rows_are_not_copied_among_garbage,
     a_backup_gets_one_view_of_a_merged_shard,
     replicas_without_state_learn_of_their_merge,
+    a_request_for_a_frozen_shard_is_refused_when_the_shard_ends,
     #[ignore = "long"]
     a_merge_outlasts_a_crash_at_each_step,
     #[ignore = "long"]

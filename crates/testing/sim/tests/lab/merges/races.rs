@@ -6,6 +6,7 @@ use quorate_sim::script::{Connection, FilterId, MILLISECOND, MessageKind, Verdic
 use quorate_sim::{Call, SECOND, Setup, Violation, World};
 use quorate_storage::ShardId;
 use quorate_store::kv::slot_of;
+use quorate_store::{ClientOutcome, Refusal};
 
 use super::{
     PATIENCE_US, append_to_all, assert_all_are, begin_merge, close, is_any_frozen, merge, ready, split,
@@ -154,6 +155,28 @@ pub(super) fn a_backup_gets_one_view_of_a_merged_shard(seed: u64) -> Result<(), 
         views.starts_with("[[") && !views.contains("] ["),
         "a backup has each shard once\n    {views}"
     );
+    close(world)
+}
+
+/// A request for a frozen shard waits. No leader of that shard will ever take it, so it must end with the merge.
+pub(super) fn a_request_for_a_frozen_shard_is_refused_when_the_shard_ends(
+    seed: u64,
+) -> Result<(), Violation> {
+    let mut world = patient(seed)?;
+    let unready = freeze_both(&mut world, [1, 2])?;
+    let (right, is_automatic) = (ShardId(2), false);
+    let requests = [0, 1, 2].map(|node| world.wish(node, 1, Manage::Merge { right, is_automatic }));
+    world.run_for(20 * MILLISECOND)?;
+    world.unfilter(unready);
+    world.wait_until("a request ends with its shard", SECOND, |world| {
+        requests.iter().all(|id| world.told(*id).is_some())
+    })?;
+    for id in requests {
+        assert_eq!(
+            world.told(id),
+            Some(&ClientOutcome::NotApplied(Refusal::ShardSplit))
+        );
+    }
     close(world)
 }
 
