@@ -94,7 +94,7 @@ fn assert_keeps_up(load: BenchmarkLoad) {
         newest,
     ]
     .map(measure);
-    assert!(now.per_second >= 0.8 * before.per_second);
+    assert!(now.per_second >= 0.95 * before.per_second);
 }
 
 #[test]

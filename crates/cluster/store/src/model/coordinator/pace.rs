@@ -9,13 +9,18 @@ use quorate_storage::ShardId;
 const LATE_US_MIN: u64 = 10_000;
 const COMMIT_US_MAX: u64 = 100_000;
 
+/// A commit that is quicker than expected lowers the expectation by this fraction of the difference.
+const FALL_DIVISOR: u64 = 16;
+
 /// A batch is dropped to regroup its transactions at most this often. Under overload every batch looks slow, and the
 /// repeated work would make that worse.
 const REGROUPING_US: u64 = 1_000_000;
 
 #[derive(Default)]
 pub(super) struct Pace {
-    /// A moving average; 0 until it is measured.
+    /// The time of the slower recent commits; 0 until it is measured. A coordinator whose own worker is overloaded sees
+    /// bursts of slow commits and late answers. By an average it would take every shard for a slow one, and split its
+    /// batches just when it needs large ones.
     commit_us: u64,
     /// The shards whose last answer to a `LockSlots` was late. Transactions that need one get batches of their own.
     pub(super) slow_shards: BTreeSet<ShardId>,
@@ -33,7 +38,8 @@ impl Pace {
     pub(super) fn note_commit(&mut self, us: u64) {
         // One stall must not make transactions wait long for company.
         let most_us = (4 * self.commit_us).clamp(1_000, COMMIT_US_MAX);
-        self.commit_us = self.commit_us.midpoint(us.clamp(1, most_us));
+        let us = us.clamp(1, most_us);
+        self.commit_us = us.max(self.commit_us - self.commit_us.saturating_sub(us).div_ceil(FALL_DIVISOR));
     }
 
     pub(super) fn note_answer(&mut self, shard: ShardId, us: u64) {
