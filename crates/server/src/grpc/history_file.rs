@@ -95,7 +95,7 @@ mod tests {
             load(directory.path(), &first);
             first.encode_history()
         };
-        assert_eq!(loaded(), []);
+        assert_eq!(loaded(), b"");
 
         let region = Region {
             shard: ShardId(7),
@@ -114,7 +114,7 @@ mod tests {
             flipped[at] ^= 1;
             for damaged in [&flipped, &whole[..at]] {
                 fs::write(&path, damaged).unwrap();
-                assert_eq!(loaded(), [], "at {at}");
+                assert_eq!(loaded(), b"", "at {at}");
             }
         }
     }
