@@ -45,6 +45,8 @@ const IDS_US: u64 = 10_000_000;
 const PLACED_US: u64 = END_US + 6 * REST_US;
 /// Virtual microseconds within which transaction clients must finish. They may pause for seconds.
 const TRANSACTIONS_US: u64 = 60_000_000;
+/// Virtual microseconds within which the I/O that began on a slow or stalled disk completes.
+const SLOWED_IO_US: u64 = 60_000_000;
 /// Heartbeats within which the shard map must be correct. A lost heartbeat costs two, and a store starts over when it
 /// learns of a new leader.
 const MAP_HEARTBEATS: u64 = 10;
@@ -137,6 +139,13 @@ impl World {
         let property = "no decision is kept once faults have ended";
         self.wait(property, until_us, 20_000, |world| {
             Ok(batches::decided(&world.cluster))
+        })?;
+        // A replica that was created meanwhile waits for the engine, and so for any flush that began on a slow disk.
+        let property = "slowed I/O completes once faults have ended";
+        self.wait(property, self.now_us() + SLOWED_IO_US, 20_000, |world| {
+            let mut nodes = world.cluster.nodes.iter();
+            let slow = nodes.position(|node| !node.disks.are_good(world.now_us()));
+            Ok(slow.map(|node| format!("node {} still waits for its disk", node + 1)))
         })?;
         let property = "the shard map is right once faults have ended";
         let until_us = self.now_us() + MAP_HEARTBEATS * HEARTBEAT_EVERY_TICKS * tick_us;
