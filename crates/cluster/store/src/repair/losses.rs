@@ -4,7 +4,8 @@
 //!
 //! - A replica is written to the engine before it gets log records (P4). So a replica that only the log knows, an
 //!   *orphan*, was lost with the engine.
-//! - A replica that has applied entries must have log records. So if only the engine knows it, its log was lost.
+//! - A replica that has applied entries must have log records. So if only the engine knows it, its log was lost. A
+//!   removed replica leaves a record too.
 //!
 //! Codes such as P3 name rules in `docs/internals/rules.md`.
 
@@ -62,11 +63,16 @@ pub(crate) fn mark_lost_logs(
     logs: &[&Recovered],
 ) -> Result<(), EngineError> {
     let mut is_lost = logs.iter().any(|log| log.unlisted_quarantined);
+    is_lost |= logs.iter().all(|log| log.shards.is_empty()) && !Tombstone::load_all(engine)?.is_empty();
     let mut changes = Vec::new();
     for of in descriptors {
-        let has_records = records_of(of, logs).is_some();
-        if has_records || registry.is_removed(of.shard, of.replica) || load_mark(engine, of.shard)?.is_some()
-        {
+        if records_of(of, logs).is_some() || registry.is_removed(of.shard, of.replica) {
+            continue;
+        }
+        // The log may have been lost again since this replica was marked, with the records of those created meanwhile.
+        let is_marked = load_mark(engine, of.shard)?.is_some();
+        is_lost |= is_marked;
+        if is_marked {
             continue;
         }
         let applied = Applied::load(engine, of.shard)?;

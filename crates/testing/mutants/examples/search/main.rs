@@ -19,6 +19,11 @@ use quorate_mutants::table::{COMPONENT_SUITES, Mutant};
 use quorate_raft::mutants::activate;
 use quorate_sim::Profile;
 
+/// The suites make their tests with this, and the search needs none of those.
+macro_rules! rows {
+    ($($row:tt)*) => {};
+}
+
 // The suites of the components, as they are; they expect their modules at the root.
 #[path = "../../../../archive/tests/archiver.rs"]
 mod archiver;
@@ -74,6 +79,9 @@ mod own_answers;
 #[path = "../../../../raft/tests/safety/properties.rs"]
 #[allow(dead_code, reason = "its tests are not compiled here")]
 mod properties;
+#[path = "../../../sim/tests/lab/repairs.rs"]
+#[allow(dead_code, reason = "its tests are not compiled here")]
+mod repairs;
 #[path = "../../../../archive/tests/replay"]
 #[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
 mod restores {
@@ -211,7 +219,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             _ => log_set::crash_at_each_step(),
         }),
         "bad-disks" | "batches" | "databases" | "key-spaces" | "locks" | "merges" | "one-phase"
-        | "recovery" | "scenes" | "schedulers" | "sizes" | "timing" | "zones" => {
+        | "recovery" | "repairs" | "scenes" | "schedulers" | "sizes" | "timing" | "zones" => {
             let mut result = Ok(());
             component(&mut || {
                 result = match seed % 4 {
@@ -232,6 +240,8 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
                     _ if suite == "locks" => locks::run(seed),
                     _ if suite == "one-phase" => one_phase::run(seed),
                     _ if suite == "databases" => databases::run(seed),
+                    0 | 2 if suite == "repairs" => repairs::the_log_is_lost_twice(seed),
+                    _ if suite == "repairs" => repairs::only_a_tombstone_shows_the_loss(seed),
                     _ if suite == "zones" => zones::run(seed),
                     0 => left_behind::run(seed, &Judged::default()),
                     2 => lost_majority::run(seed, TWO_OF_FIVE, &Seen::default()),
@@ -282,7 +292,7 @@ fn seeds(options: &Options, suite: &str) -> u64 {
     options.seeds.unwrap_or(match suite {
         "core" | "log" | "sessions" => 8000,
         "archiver" => archiver::CASES.len() as u64,
-        "follower-scenes" => 2,
+        "follower-scenes" | "repairs" => 2,
         "health" => store::health::SCENES.len() as u64,
         "timing" => 3,
         "bad-disks" => bad_disks::SCENES.len() as u64,

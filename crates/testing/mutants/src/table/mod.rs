@@ -73,7 +73,7 @@ mod zones;
 /// - `usage`: loads, sizes and disks on a model of a cluster, `crates/cluster/controller/tests/usage`
 /// - `workers`: a store's workers and their logs, `crates/testing/sim/tests/workers.rs` and `crates/replication/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/testing/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 24] = [
+pub const COMPONENT_SUITES: [&str; 25] = [
     "bad-disks",
     "archiver",
     "batches",
@@ -88,6 +88,7 @@ pub const COMPONENT_SUITES: [&str; 24] = [
     "merges",
     "one-phase",
     "recovery",
+    "repairs",
     "restores",
     "scenes",
     "schedulers",

@@ -1,9 +1,10 @@
 //! Scripted tests in which a replica is damaged after its shard has split or moved (P3). The replica must not vote,
 //! however often it restarts, and it must be rebuilt even though no scheduler runs.
 
-use quorate_proto::PeerMessage;
+use quorate_proto::{Manage, PeerMessage};
 use quorate_sim::script::{MILLISECOND, MessageKind, Verdict};
 use quorate_sim::{Call, SECOND, Setup, Violation, World};
+use quorate_storage::StoreId;
 use quorate_store::RebuildStatus;
 
 use super::lost_majority::node_of;
@@ -35,6 +36,8 @@ rows! { all_other_members_are_new:
 rows! { two_of_five_are_damaged: two_replicas_are_rebuilt_after_the_shard_has_grown(); }
 rows! { terms_come_before_members: a_replica_is_rebuilt_when_the_members_are_told_after_the_terms(); }
 rows! { the_engine_is_lost_twice: an_engine_is_lost_again_during_the_rebuild(); }
+rows! { the_log_is_lost_twice: a_log_is_lost_again_after_a_replica_was_created(); }
+rows! { only_a_tombstone_shows_the_loss: a_log_is_lost_with_the_only_replica_before_its_snapshot(); }
 
 fn with_one_worker_and_with_three(seed: u64, history: History, loss: Loss) -> Result<(), Violation> {
     a_write_is_on_one_sound_disk(2 * seed - 1, history, loss)?;
@@ -172,6 +175,76 @@ fn the_engine_is_lost_twice(seed: u64) -> Result<(), Violation> {
     assert!(rebuild(&world).is_some());
     world.unfilter(filter);
     close(world)
+}
+
+/// The node's old replicas are still quarantined, so they look the same after the second loss. The new one has no state
+/// yet, but may have voted.
+pub(crate) fn the_log_is_lost_twice(seed: u64) -> Result<(), Violation> {
+    let mut world = Setup::new(3).seed(seed).start();
+    fill(&mut world)?;
+    let filter = world.filter(|passing| match passing.message {
+        PeerMessage::TermAnswer(_) => Verdict::Drop,
+        _ if passing.kind() == MessageKind::SnapshotChunk => Verdict::Drop,
+        _ => Verdict::Pass,
+    });
+    assert!(world.lose_log(0));
+    world.start_all();
+    world.run_for(3 * SECOND)?;
+    let child = split(&mut world, 0)?;
+    lose_the_log_of_an_empty_replica(&mut world, 0, child)?;
+    world.unfilter(filter);
+    close(world)
+}
+
+/// No replica of the node has applied anything, so only the one that it once had shows that its log cannot be empty.
+pub(crate) fn only_a_tombstone_shows_the_loss(seed: u64) -> Result<(), Violation> {
+    let mut world = Setup::new(7).replicas(3).seed(seed).start();
+    fill(&mut world)?;
+    let spare = (0..7)
+        .find(|node| world.status(*node).is_empty())
+        .expect("one has none");
+    change(&mut world, FIRST, &[spare], &[])?;
+    change(&mut world, FIRST, &[], &[spare])?;
+    world.wait_until("the replica is removed", PATIENCE_US, |world| {
+        world.status(spare).is_empty()
+    })?;
+    let filter = world.filter(|passing| match passing.kind() {
+        MessageKind::SnapshotChunk => Verdict::Drop,
+        _ => Verdict::Pass,
+    });
+    let (leader, add) = (world.await_leader(FIRST)?, vec![StoreId(spare as u64 + 1)]);
+    world.wish(
+        leader,
+        FIRST,
+        Manage::Change {
+            add,
+            remove: Vec::new(),
+        },
+    );
+    lose_the_log_of_an_empty_replica(&mut world, spare, FIRST)?;
+    world.unfilter(filter);
+    close(world)
+}
+
+fn lose_the_log_of_an_empty_replica(world: &mut World, node: usize, shard: u64) -> Result<(), Violation> {
+    let is_there = |world: &World| world.replica(node, shard).is_some();
+    world.wait_until("the replica is created", PATIENCE_US, is_there)?;
+    world.run_for(SECOND / 2)?;
+    let state = |world: &World| {
+        world
+            .replica(node, shard)
+            .map(|of| (of.applied.0, of.rebuild.is_some()))
+    };
+    assert_eq!(state(world), Some((0, false)));
+    assert!(world.lose_log(node));
+    world.start_all();
+    world.wait_until("the node is back", PATIENCE_US, is_there)?;
+    assert_eq!(
+        state(world),
+        Some((0, true)),
+        "a replica whose log was lost is quarantined"
+    );
+    Ok(())
 }
 
 fn split(world: &mut World, _holder: usize) -> Result<u64, Violation> {
