@@ -28,6 +28,9 @@ use crate::meter::Meter;
 /// An ascending scan tries to skip ahead after passing this many consecutive deletes; see `Ordered::deleted_ranges`.
 const SKIP_EVERY: usize = 16;
 
+/// Room for so many changes is allocated with the first. That is 1 KiB, and enough for most batches of a pipeline.
+const FIRST_CAPACITY: usize = 16;
+
 /// A transaction that reads from a view and sees its own changes. It collects the commands that a shard applies
 /// together, and becomes one engine batch.
 ///
@@ -438,6 +441,9 @@ impl<'a> Txn<'a> {
             index.push(hash);
         }
         self.bytes += key.len() + length(value.as_ref());
+        if self.changes.capacity() == 0 {
+            self.changes = Vec::with_capacity(FIRST_CAPACITY);
+        }
         self.changes.push((key, value));
     }
 }
