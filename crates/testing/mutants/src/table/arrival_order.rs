@@ -62,8 +62,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "a read that waits for the next round of heartbeats misses its deadline",
         check: "a read that gives up after a pause",
         file: "crates/replication/member/src/reads.rs",
-        original: "for reads in `self.rounds.values_mut().chain([&mut self.new])` {",
-        replacement: "self.rounds.values_mut().chain(None)",
+        original: "self.rounds.values_mut().chain(`[&mut self.new]`)",
+        replacement: "[&mut *Box::leak(Box::default())]",
         ..BASE
     },
 ];
