@@ -239,9 +239,8 @@ fn lose_the_log_of_an_empty_replica(world: &mut World, node: usize, shard: u64) 
     assert!(world.lose_log(node));
     world.start_all();
     world.wait_until("the node is back", PATIENCE_US, is_there)?;
-    assert_eq!(
-        state(world),
-        Some((0, true)),
+    assert!(
+        state(world) == Some((0, true)),
         "a replica whose log was lost is quarantined"
     );
     Ok(())
