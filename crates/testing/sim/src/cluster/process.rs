@@ -12,6 +12,7 @@ use bytes::Bytes;
 use quorate_controller::Controller;
 use quorate_member::LogQueue;
 use quorate_proto::{Labels, PeerMessage};
+use quorate_raft::ReplicaId;
 use quorate_storage::disk::{Disk, SimDisk, is_down};
 use quorate_storage::engine::{Engine, ModelDisk, ModelEngine};
 use quorate_storage::log::{LogOptions, LogSet, OpenError};
@@ -70,6 +71,8 @@ pub(crate) struct Process {
     pub(crate) notes: Vec<String>,
     /// Whether a log has damage that may affect shards which it does not list.
     pub(crate) has_unlisted_damage: bool,
+    /// If the engine was lost, the replicas that have records in the logs.
+    pub(crate) known_only_to_logs: Vec<(ShardId, ReplicaId)>,
 }
 
 /// The identity, disks and settings with which a process starts.
@@ -137,6 +140,13 @@ impl Process {
         let (logs, recovered): (Vec<_>, Vec<_>) = logs.into_iter().unzip();
         let notes: Vec<String> = recovered.iter().flat_map(|of| of.notes.clone()).collect();
         let has_unlisted_damage = recovered.iter().any(|of| of.unlisted_quarantined);
+        let records = recovered
+            .iter()
+            .flat_map(|of| &of.shards)
+            .filter(|_| is_unformatted);
+        let known_only_to_logs = records
+            .filter_map(|(shard, log)| Some((*shard, log.replica?)))
+            .collect();
         // Writes that a killed process left in the page cache must be made durable before they are acknowledged (P1).
         engine.durability().make_durable()?;
         let parts = recovered.into_iter().map(|recovered| {
@@ -168,6 +178,7 @@ impl Process {
             counters: Counters::default(),
             notes,
             has_unlisted_damage,
+            known_only_to_logs,
         };
         let name = Bytes::from(format!("n{}", startup.identity.store));
         let register = Input::Register(Registration {

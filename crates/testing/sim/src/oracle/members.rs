@@ -53,6 +53,14 @@ impl Members {
         *known = replica.max(*known);
     }
 
+    /// Records that a replica's log is still there after the engine was lost. If it was being erased, neither tombstone
+    /// has lasted, so it goes on with its votes and entries. The earlier replicas stay erased.
+    pub(crate) fn survived(&mut self, at: At, replica: ReplicaId) {
+        if let Some(erased) = self.erased.get_mut(&at).filter(|erased| **erased == replica) {
+            erased.0 -= 1;
+        }
+    }
+
     /// Checks a configuration change when it is first applied. `has_state` tells whether a node holds any state of the
     /// shard.
     pub(crate) fn applied(
@@ -101,6 +109,17 @@ mod tests {
         oracle.erased((0, shard), ReplicaId(4));
         assert!(oracle.seen((0, shard), ReplicaId(4)).is_err());
         assert_eq!(oracle.seen((0, shard), ReplicaId(5)), Ok(()));
+    }
+
+    #[test]
+    fn only_a_replica_whose_log_has_survived_may_come_back() {
+        let (at, mut oracle) = ((0, ShardId(1)), Members::default());
+        oracle.erased(at, ReplicaId(4));
+        oracle.survived(at, ReplicaId(3));
+        assert!(oracle.seen(at, ReplicaId(4)).is_err());
+        oracle.survived(at, ReplicaId(4));
+        assert_eq!(oracle.seen(at, ReplicaId(4)), Ok(()));
+        assert!(oracle.seen(at, ReplicaId(3)).is_err());
     }
 
     #[test]

@@ -44,6 +44,9 @@ impl Oracles {
             let index = self.acknowledged_and_committed(at);
             self.lost_entries.restarted(at, index);
         }
+        for (shard, replica) in &process.known_only_to_logs {
+            self.members.survived((node, *shard), *replica);
+        }
         let found = process.status(times);
         for replica in &found {
             let shard = replica.shard;
