@@ -110,6 +110,8 @@ fn four_gibibytes_take_no_more_rows_and_nearly_dead_ones_are_reported_as_rough()
     let mut engine = LsmEngine::open_with(&scratch.0, LsmOptions::default()).unwrap();
     let noise = value(1);
     write(&mut engine, 0..KEYS, |_| Some(noise.clone()));
+    // Memtables are read whole, and their size depends on how far the flushes lag.
+    flush(&engine);
     let whole = check(&engine, 0..KEYS, 5);
     assert!(
         whole.bytes() > 3_900 * MIB && whole.rows_read < 40_000,
