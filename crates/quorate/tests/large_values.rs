@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate::client::Client;
 
 use crate::support::proxy::{End, LinkFaults, Proxy};
-use crate::support::{Cluster, Node, http, ok, until};
+use crate::support::{Cluster, Node, http, ok};
 
 const VALUE_BYTES: usize = 48 << 20;
 /// Longer than a node's request timeout.
@@ -30,8 +30,16 @@ fn elections(nodes: &[Node]) -> u64 {
 fn large_values_cause_no_elections() {
     quorate_testing::turn::alone();
     let proxy = Proxy::new(1);
-    // Enough time for a machine that is busy with other work.
-    let args = ["--election-ticks", "20", "--request-timeout-ms", "50000"];
+    // Enough time for a machine that is busy with other work. The scheduler would answer the load with splits and
+    // leader transfers, which count as elections.
+    let args = [
+        "--election-ticks",
+        "20",
+        "--request-timeout-ms",
+        "50000",
+        "--schedule",
+        "off",
+    ];
     let mut cluster = Cluster::prepare_each(3, crate::support::SHARDS, &args, |own, peers| {
         let reached = |(to, port): (usize, &u16)| {
             if to == own {
@@ -54,13 +62,7 @@ fn large_values_cause_no_elections() {
             ok()
         );
     }
-    // A leadership that is handed over counts as an election.
-    let mut before = 0;
-    until("the leaderships are balanced", || {
-        before = elections(&cluster.nodes);
-        std::thread::sleep(Duration::from_secs(3));
-        elections(&cluster.nodes) == before
-    });
+    let before = elections(&cluster.nodes);
     proxy.set_faults(LinkFaults {
         delay_ms_max: 3,
         loss: 0,

@@ -194,13 +194,14 @@ fn report(sent: &[Vec<Sent>], calm: (Duration, Duration), phases: &[Phase]) {
     }
 }
 
-/// The controllers are nodes 1 to 3. Group 1 has the stores 4 to 6. Stores 7 to 9 are in no group.
+/// The controllers are nodes 1 to 3. Group 1 has the stores 4 to 6. Stores 7 to 9 are in no group. Busy shards do not
+/// split, because the report follows each client's shard by its id.
 fn nine() -> Cluster {
-    let mut cluster = Cluster::alone_with(&["--roles", "controller"]);
+    let mut cluster = Cluster::alone_with(&["--roles", "controller", "--split-by-load", "off"]);
     let first = cluster.nodes[0].addr();
     for node in 2..=9 {
         let roles = if node <= 3 { "controller" } else { "store" };
-        cluster.add(&["--join", &first, "--roles", roles]);
+        cluster.add(&["--join", &first, "--roles", roles, "--split-by-load", "off"]);
         cluster.wait_ready();
     }
     run_ctl(&cluster, "group remove 1 7 8 9");
@@ -272,7 +273,7 @@ fn run(clients: usize, rest: Duration, calm: Duration, data_bytes: u64) {
     cluster.wait_ready();
 
     let first = cluster.nodes[0].addr();
-    cluster.add(&["--join", &first, "--roles", "store"]);
+    cluster.add(&["--join", &first, "--roles", "store", "--split-by-load", "off"]);
     cluster.wait_ready();
     run_ctl(&cluster, "group add 2 10");
     run_ctl(&cluster, "drain 9");
