@@ -13,8 +13,8 @@ use quorate_storage::{Incarnation, ShardId, StoreId};
 use quorate_store::rsm::{Leadership, Policy, RowChanges, StateMachine};
 use quorate_store::{Counters, StoreOptions};
 
-use crate::support::Hosted;
-use crate::support::heard::{beat, shard};
+use super::support::Hosted;
+use super::support::heard::{beat, shard};
 
 const SECOND: u64 = 1_000_000;
 const LEADERSHIP: Term = Term(7);
@@ -163,8 +163,7 @@ fn splits_that_were_heard_of_are_written_down_in_whatever_order() {
 
 /// Rising keys split the last shard several times between two batches of commands. When only one split of a batch was
 /// recorded, the refused ones crowded out the records of merges, and emptied regions piled up.
-#[test]
-fn one_batch_records_all_splits_of_a_shard() {
+pub(crate) fn record_several_splits() {
     let mut hosted = Hosted::registered(2);
     let parts = [(1, 0, 10), (7, 10, 20), (8, 20, 30), (9, 30, 8192)];
     let parts = parts.map(|(id, start, end)| shard(id, (start, end), &ALL, 4));
@@ -173,7 +172,17 @@ fn one_batch_records_all_splits_of_a_shard() {
         hosted.machine.apply(7, &command, &mut RowChanges::new());
     }
     let recorded = |part: &ShardHeartbeat| Some(hosted.newest().shards.get(&part.shard)?.span.clone());
-    assert_eq!(parts.each_ref().map(recorded), parts.map(|part| Some(part.span)));
+    let spans = parts.each_ref().map(|part| Some(part.span.clone()));
+    assert!(
+        parts.each_ref().map(recorded) == spans,
+        "a batch records all splits\n{:?}",
+        hosted.newest().shards
+    );
+}
+
+#[test]
+fn one_batch_records_all_splits_of_a_shard() {
+    record_several_splits();
 }
 
 /// A store that is silent for as long as the limit says is replaced, one that is silent for less is not.

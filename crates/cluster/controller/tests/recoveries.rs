@@ -12,8 +12,8 @@ use quorate_request::Span;
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::rsm::{Leadership, RowChanges, StateMachine};
 
-use crate::support::heard::{beat, shard};
-use crate::support::{Hosted, first};
+use super::support::heard::{beat, shard};
+use super::support::{Hosted, first};
 
 const STORES: std::ops::RangeInclusive<u64> = 1..=7;
 const SECOND: u64 = 1_000_000;
@@ -262,8 +262,7 @@ fn x_15_nothing_is_judged_before_every_store_can_have_told() {
 }
 
 /// No heartbeat of the shard has reached this leader, before or after the first recovery.
-#[test]
-fn a_shard_that_begins_anew_twice_gets_higher_numbers_each_time() {
+pub(crate) fn recreate_a_shard_twice() {
     let (mut leader, mut lost) = (Leader::new(), vec![4]);
     let [earlier, later] = [(); 2].map(|()| {
         leader.pass(12, &lost, &[]);
@@ -277,9 +276,17 @@ fn a_shard_that_begins_anew_twice_gets_higher_numbers_each_time() {
         lost.push(recovery.store.0);
         recovery
     });
-    assert!(later.term.0 >= earlier.term.0 + RECOVERY_STRIDE, "{later:?}");
+    assert!(
+        later.term.0 >= earlier.term.0 + RECOVERY_STRIDE,
+        "each recovery has a higher term\n{later:?}"
+    );
     assert!(later.epoch.conf_ver > earlier.epoch.conf_ver && later.epoch.version > earlier.epoch.version);
     assert!(later.replica > earlier.last_replica);
+}
+
+#[test]
+fn a_shard_that_begins_anew_twice_gets_higher_numbers_each_time() {
+    recreate_a_shard_twice();
 }
 
 /// Shard 1 and shard 20, as a store has them that has missed their merge into shard 30.

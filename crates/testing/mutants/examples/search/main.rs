@@ -36,6 +36,13 @@ mod batches;
 mod client_support;
 #[path = "../../../../raft/tests/safety/cluster.rs"]
 mod cluster;
+#[path = "../../../../cluster/controller/tests"]
+#[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
+mod controller {
+    pub(crate) mod orders;
+    pub(crate) mod recoveries;
+    mod support;
+}
 #[path = "../../../../frontends/resp/tests/cross_shard.rs"]
 #[allow(unused_imports, reason = "its other tests are not compiled here")]
 mod cross_shard;
@@ -194,6 +201,10 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
             let (name, case) = archiver::CASES[seed as usize % archiver::CASES.len()];
             catch_unwind(case).map_err(|_| name.replace('_', " "))
         }
+        "controller" => component(&mut || {
+            controller::orders::record_several_splits();
+            controller::recoveries::recreate_a_shard_twice();
+        }),
         "follower-scenes" => store::followers::run(seed),
         "health" => store::scene::run(store::health::SCENES, seed),
         "holds" => store::scene::run(&store_scenes(), seed),
@@ -292,6 +303,7 @@ fn seeds(options: &Options, suite: &str) -> u64 {
     options.seeds.unwrap_or(match suite {
         "core" | "log" | "sessions" => 8000,
         "archiver" => archiver::CASES.len() as u64,
+        "controller" => 1,
         "follower-scenes" | "repairs" => 2,
         "health" => store::health::SCENES.len() as u64,
         "timing" => 3,

@@ -53,6 +53,7 @@ mod zones;
 /// - `bad-disks`: disks that are slow or hang, `crates/testing/sim/tests/bad_disks.rs`
 /// - `archiver`: what an archiver makes of the shards' answers, `crates/archive/tests/archiver.rs`
 /// - `batches`: races of transactions over shards, `crates/testing/sim/tests/batches`
+/// - `controller`: its state machine records splits and recoveries, `crates/cluster/controller/tests/orders.rs` and `recoveries.rs`
 /// - `core`: groups of bare Raft cores that also change members, `crates/raft/tests/safety`
 /// - `health`: which replicas count as current, and whether a node may stop, `crates/cluster/store/tests/store/health.rs`
 /// - `holds`: the scenes of holds, jobs and the fast path, `crates/cluster/store/tests/store`
@@ -73,10 +74,11 @@ mod zones;
 /// - `usage`: loads, sizes and disks on a model of a cluster, `crates/cluster/controller/tests/usage`
 /// - `workers`: a store's workers and their logs, `crates/testing/sim/tests/workers.rs` and `crates/replication/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/testing/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 25] = [
+pub const COMPONENT_SUITES: [&str; 26] = [
     "bad-disks",
     "archiver",
     "batches",
+    "controller",
     "core",
     "databases",
     "follower-scenes",

@@ -25,6 +25,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         area: "recovery",
+        name: "second-recovery-repeats-its-term",
+        breaks: "C8: a coordinator that is recreated twice cannot abort the batches of its earlier terms",
+        suite: "controller",
+        check: "each recovery has a higher term",
+        file: "crates/cluster/controller/src/recovery.rs",
+        original: "earlier.map(|of| `of.term`),",
+        replacement: "Term(0)",
+    },
+    Mutant {
+        area: "recovery",
         name: "recovered-before-all-have-told",
         breaks: "ADR 0006: a store is heard, but has just started and not told yet what survives there",
         suite: "recovery",

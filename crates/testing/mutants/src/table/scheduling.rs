@@ -115,6 +115,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         area: "schedulers",
+        name: "one-split-recorded-per-batch",
+        breaks: "the config falls behind rising keys, so emptied regions pile up",
+        suite: "controller",
+        check: "a batch records all splits",
+        file: "crates/cluster/controller/src/placement.rs",
+        original: "`splits.reverse();`",
+        replacement: "",
+    },
+    Mutant {
+        area: "schedulers",
         name: "request-outlives-its-merge",
         breaks: "a request to merge undoes a later split at the same place",
         suite: "usage",
