@@ -12,15 +12,17 @@ mod blocks;
 mod cache;
 mod file;
 mod filter;
+mod hook;
 mod peek;
 mod range_size;
 mod reader;
 mod rows;
 mod run;
 mod sample;
+mod tables;
 mod threads;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::ops::RangeBounds;
@@ -28,9 +30,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, RwLock, RwLockReadGuard};
 
-use bytes::Bytes;
-use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor};
-use lsm_tree::compaction::{Leveled, Verdict};
+use lsm_tree::compaction::Leveled;
+use lsm_tree::compaction::filter::Factory;
 use lsm_tree::config::{
     BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry, PinningPolicy,
 };
@@ -42,19 +43,20 @@ use lsm_tree::{
 use self::cache::Cache;
 pub(super) use self::file::Disk;
 use self::file::TableFile;
+use self::hook::HookFactory;
 use self::reader::Reader;
 use self::run::Run;
 pub(super) use self::run::RunCursor;
 pub(super) use self::sample::Sample;
+pub(super) use self::tables::{Level, Tables};
 use self::threads::Choices;
 use super::locks::{locked, read};
-use super::merge::{Cursor, Merge, ScanPlan};
 use super::pace::Pace;
 use super::space::DiskSpace;
-use super::writeback::{TableWatcher, Writeback};
+use super::writeback::TableWatcher;
 use super::{EngineFigures, LsmOptions};
 use crate::disk;
-use crate::engine::{Bounds, EngineError, SizeSample};
+use crate::engine::{Bounds, EngineError};
 
 /// The folder of the tables; each file's name is the table's number.
 const TABLES: &str = "tables";
@@ -65,110 +67,6 @@ const SMALL_CACHE_BYTES: u64 = 1 << 30;
 /// cold table sends the whole batch to a background job. Level 0 has many runs and the last level most of the keys, so
 /// the rates are one in 100,000, in 15,000 and in 2,000.
 const FILTER_BITS_PER_KEY: [f32; 7] = [24.0, 20.0, 20.0, 20.0, 20.0, 20.0, 16.0];
-
-/// An immutable version of the tables, which keeps its files alive. Dropping the last reference deletes the files that
-/// newer versions do not have.
-pub(super) struct Tables {
-    /// Newest first.
-    runs: Vec<Arc<Run>>,
-    pub(super) levels: Vec<Level>,
-    skipped: Arc<AtomicU64>,
-    /// Keeps the directory locked while anybody reads from it.
-    _lock: Arc<File>,
-}
-
-/// Statistics of one level.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Level {
-    /// Sorted runs: sets of tables that do not overlap.
-    pub(super) runs: usize,
-    pub(super) tables: usize,
-    pub(super) bytes: u64,
-    pub(super) items: u64,
-    /// How many of the items are tombstones.
-    pub(super) tombstones: u64,
-}
-
-impl Tables {
-    /// The row stored under a key, which may be the marker of a separated value.
-    pub(super) fn row(&self, key: &[u8], disk: Disk) -> Result<Option<Bytes>, EngineError> {
-        let hash = rows::hash(key);
-        let copy = |value: Option<&[u8]>| value.map(Bytes::copy_from_slice);
-        for table in self.runs.iter().filter_map(|run| run.table_of(key)) {
-            if let Some(value) = table.get(key, hash, disk, copy)? {
-                return Ok(value);
-            }
-        }
-        Ok(None)
-    }
-
-    /// A cursor for each run, newest first.
-    pub(super) fn cursors(&self) -> impl Iterator<Item = Cursor> {
-        self.runs
-            .iter()
-            .map(|run| Cursor::Run(RunCursor::new(Arc::clone(run))))
-    }
-
-    /// The live keys of `[start, end)`, including the engine's internal ones.
-    pub(super) fn keys(&self, start: &[u8], end: &[u8]) -> impl Iterator<Item = Result<Bytes, EngineError>> {
-        let mut merge = Merge::new(self.cursors(), ScanPlan::up(start, end, Disk::Wait));
-        std::iter::from_fn(move || {
-            Some(
-                merge
-                    .next_put()
-                    .transpose()?
-                    .map(|row| Bytes::copy_from_slice(row.key())),
-            )
-        })
-    }
-
-    /// Records that a scan spent most of its time skipping this many tombstones.
-    pub(super) fn note_skipped(&self, deletes: u64) {
-        self.skipped.fetch_add(deletes, Ordering::Relaxed);
-    }
-
-    /// Loads the filter and index of the `nth` table into the cache. Returns false if there is no such table.
-    pub(super) fn preload(&self, nth: usize) -> bool {
-        self.readers().nth(nth).map(|table| table.preload()).is_some()
-    }
-
-    /// Estimates what would remain after a full compaction. `is_replaced` says whether a memtable has changed a row.
-    pub(super) fn sample(&self, is_replaced: impl Fn(&[u8]) -> bool) -> Result<Sample, EngineError> {
-        sample::take(&self.runs, is_replaced)
-    }
-
-    /// Estimates the live bytes in `[start, end)`. `is_replaced` says whether a memtable has changed a key.
-    pub(super) fn sample_size(
-        &self,
-        range: (&[u8], &[u8]),
-        is_replaced: impl Fn(&[u8]) -> bool,
-    ) -> Result<SizeSample, EngineError> {
-        range_size::sample(&self.runs, range, is_replaced)
-    }
-
-    /// The files that are deleted when this version is dropped. `others` are all versions that remain.
-    pub(super) fn files_not_in(&self, others: &[Arc<Tables>]) -> Vec<PathBuf> {
-        let staying: BTreeSet<u64> = others
-            .iter()
-            .flat_map(|other| other.files())
-            .map(Table::id)
-            .collect();
-        let gone = self.files().filter(|table| !staying.contains(&table.id()));
-        gone.map(|table| table.path.to_path_buf()).collect()
-    }
-
-    fn readers(&self) -> impl Iterator<Item = &Arc<Reader>> {
-        self.runs.iter().flat_map(|run| &run.tables)
-    }
-
-    fn files(&self) -> impl Iterator<Item = &Table> {
-        self.readers().map(|reader| reader.table())
-    }
-
-    pub(super) fn bytes(&self) -> u64 {
-        self.levels.iter().map(|level| level.bytes).sum()
-    }
-}
 
 /// A value or tombstone to be written to a table.
 pub(super) struct Item(InternalValue);
@@ -563,67 +461,4 @@ fn closed() -> Error {
 
 pub(super) fn failed(action: &'static str, path: &Path, error: impl std::fmt::Display) -> EngineError {
     EngineError::new(action, format!("{}: {error}", path.display()))
-}
-
-/// A compaction filter that keeps every item. It serves as a hook to pace a compaction, to coordinate it with others,
-/// and to abort it when disk space runs low or the engine is closing.
-struct HookFactory {
-    space: Arc<DiskSpace>,
-    pace: Arc<Pace>,
-    choices: Arc<Choices>,
-    /// Set once the tree is open.
-    watcher: OnceLock<TableWatcher>,
-}
-
-struct CompactionHook {
-    space: Arc<DiskSpace>,
-    pace: Arc<Pace>,
-    choices: Arc<Choices>,
-    watcher: TableWatcher,
-    _writeback: Writeback,
-    bytes: usize,
-}
-
-impl Factory for HookFactory {
-    fn name(&self) -> &str {
-        "disk space"
-    }
-
-    fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
-        let watcher = self.watcher.get().expect("only an open tree merges");
-        self.choices.merge_chosen();
-        Box::new(CompactionHook {
-            choices: Arc::clone(&self.choices),
-            space: Arc::clone(&self.space),
-            pace: Arc::clone(&self.pace),
-            watcher: watcher.clone(),
-            _writeback: watcher.write_back(),
-            bytes: 0,
-        })
-    }
-}
-
-impl CompactionFilter for CompactionHook {
-    fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
-        let before = self.bytes;
-        self.bytes += item.key().len() + item.value()?.len();
-        self.pace.pause_if_due(before..self.bytes, &self.space);
-        if self.bytes >= CHECK_EVERY_BYTES {
-            self.bytes = 0;
-            if let Some(error) = self.watcher.failure.get() {
-                return Err(io::Error::other(error.clone()).into());
-            }
-            if self.space.is_closing() {
-                return Err(closed());
-            }
-            if !self.space.has_for_compaction(0) {
-                return Err(io::Error::from(io::ErrorKind::StorageFull).into());
-            }
-        }
-        Ok(Verdict::Keep)
-    }
-
-    fn finish(self: Box<Self>) {
-        self.choices.await_all();
-    }
 }
