@@ -294,7 +294,7 @@ fn check_identity(found: &Identity, config: &ServerConfig) -> Result<(), RunErro
     Ok(())
 }
 
-/// Opens the workers' logs and the engine, all in parallel.
+/// Opens the workers' logs and the engine, all in parallel unless the loss of the logs must be recorded first.
 pub(crate) fn open(
     dir: &DataDir,
     identity: Identity,
@@ -304,17 +304,32 @@ pub(crate) fn open(
     if workers > 1 {
         dir.upgrade_for_workers(&identity)?;
     }
-    std::thread::scope(|scope| {
-        let logs = log_thread()
-            .spawn_scoped(scope, || open_logs(dir, identity, config, workers))
-            .map_err(RunError::os("starting the log thread"))?;
-        let engine = open_engine(dir, config);
-        let logs = joined(logs)?;
-        Ok(Opened {
-            identity,
-            engine: engine?,
-            logs,
+    let log_failed = |source| RunError::Log {
+        dir: dir.log(),
+        source,
+    };
+    let disk = RealDisk::open(dir.log()).map_err(RunError::os("opening the Raft log's directory"))?;
+    let options = LogOptions {
+        segment_bytes: config.log_segment_bytes,
+        ..LogOptions::default()
+    };
+    let set = LogSet::find(disk, identity, options).map_err(log_failed)?;
+    let open_logs = || set.open_for(workers, |shard| worker_of(shard, workers), open_each);
+    let (engine, logs) = if set.is_missing() {
+        let mut engine = open_engine(dir, config)?;
+        Store::mark_log_lost(&mut engine)?;
+        (Ok(engine), open_logs())
+    } else {
+        std::thread::scope(|scope| {
+            let logs = log_thread().spawn_scoped(scope, open_logs);
+            logs.map(|logs| (open_engine(dir, config), joined(logs)))
         })
+        .map_err(RunError::os("starting the log thread"))?
+    };
+    Ok(Opened {
+        identity,
+        logs: logs.map_err(log_failed)?,
+        engine: engine?,
     })
 }
 
@@ -328,34 +343,16 @@ fn joined<T>(thread: ScopedJoinHandle<'_, T>) -> T {
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-fn open_logs(
-    dir: &DataDir,
-    identity: Identity,
-    config: &ServerConfig,
-    workers: usize,
-) -> Result<Vec<OpenLog<RealDisk>>, RunError> {
-    let disk = RealDisk::open(dir.log()).map_err(RunError::os("opening the Raft log's directory"))?;
-    let options = LogOptions {
-        segment_bytes: config.log_segment_bytes,
-        ..LogOptions::default()
-    };
-    let open_each = |set: &LogSet<RealDisk>| {
-        std::thread::scope(|scope| {
-            let begin = |worker| (worker, log_thread().spawn_scoped(scope, move || set.open(worker)));
-            let others: Vec<_> = (1..set.count()).map(begin).collect();
-            // A log whose thread could not be started is opened here instead.
-            let others = others
-                .into_iter()
-                .map(|(worker, thread)| thread.map_or_else(|_| set.open(worker), joined));
-            std::iter::once(set.open(0)).chain(others).collect()
-        })
-    };
-    LogSet::find(disk, identity, options)
-        .and_then(|set| set.open_for(workers, |shard| worker_of(shard, workers), open_each))
-        .map_err(|source| RunError::Log {
-            dir: dir.log(),
-            source,
-        })
+fn open_each(set: &LogSet<RealDisk>) -> Result<Vec<OpenLog<RealDisk>>, OpenError> {
+    std::thread::scope(|scope| {
+        let begin = |worker| (worker, log_thread().spawn_scoped(scope, move || set.open(worker)));
+        let others: Vec<_> = (1..set.count()).map(begin).collect();
+        // A log whose thread could not be started is opened here instead.
+        let others = others
+            .into_iter()
+            .map(|(worker, thread)| thread.map_or_else(|_| set.open(worker), joined));
+        std::iter::once(set.open(0)).chain(others).collect()
+    })
 }
 
 fn open_engine(dir: &DataDir, config: &ServerConfig) -> Result<LsmEngine, RunError> {

@@ -4,8 +4,9 @@
 //!
 //! - A replica is written to the engine before it gets log records (P4). So a replica that only the log knows, an
 //!   *orphan*, was lost with the engine.
-//! - A replica that has applied entries must have log records. So if only the engine knows it, its log was lost. A
-//!   removed replica leaves a record too.
+//! - A replica that has applied entries must have log records. So if only the engine knows it, its log was lost.
+//!
+//! If the log's files are gone altogether, that is recorded before new ones are created.
 //!
 //! Codes such as P3 name rules in `docs/internals/rules.md`.
 
@@ -51,28 +52,23 @@ pub(crate) fn fill_registry(
     Ok(())
 }
 
-/// Marks the replicas whose log records were lost, so that they are rebuilt.
+/// Marks the replicas whose log records were lost, so that they are rebuilt. `logs` is empty if the files are gone.
 ///
-/// A new replica may also lack records because the node crashed before writing them. Only the state of the other
-/// replicas tells the two cases apart, and that evidence disappears once they are rebuilt. So the conclusion is written
-/// to the engine. It needs no sync, because a log is reset only after a later batch is durable.
+/// A new replica may also lack records because the node crashed before writing them. Only the files or the other
+/// replicas tell the two cases apart, and that evidence disappears with the repair. So the conclusion is written to the
+/// engine. A replica's log is reset only after a later batch is durable.
 pub(crate) fn mark_lost_logs(
     engine: &mut dyn Engine,
     registry: &Registry,
     descriptors: &[Descriptor],
     logs: &[&Recovered],
 ) -> Result<(), EngineError> {
-    let mut is_lost = logs.iter().any(|log| log.unlisted_quarantined);
-    is_lost |= logs.iter().all(|log| log.shards.is_empty()) && !Tombstone::load_all(engine)?.is_empty();
+    let mut is_lost = logs.is_empty() || logs.iter().any(|log| log.unlisted_quarantined);
     let mut changes = Vec::new();
     for of in descriptors {
-        if records_of(of, logs).is_some() || registry.is_removed(of.shard, of.replica) {
-            continue;
-        }
-        // The log may have been lost again since this replica was marked, with the records of those created meanwhile.
-        let is_marked = load_mark(engine, of.shard)?.is_some();
-        is_lost |= is_marked;
-        if is_marked {
+        let has_records = records_of(of, logs).is_some();
+        if has_records || registry.is_removed(of.shard, of.replica) || load_mark(engine, of.shard)?.is_some()
+        {
             continue;
         }
         let applied = Applied::load(engine, of.shard)?;

@@ -63,6 +63,22 @@ impl Store {
         Ok(())
     }
 
+    /// Durably quarantines all replicas of a store whose log is [missing](quorate_storage::log::LogSet::is_missing) (P3).
+    ///
+    /// The caller must do so before it creates a new log. Afterwards a new replica that has lost its vote looks like one
+    /// that has not written its first records yet.
+    pub fn mark_log_lost(engine: &mut dyn Engine) -> Result<(), StoreError> {
+        let descriptors = Descriptor::load_all(engine)?;
+        if descriptors.is_empty() {
+            return Ok(());
+        }
+        let mut registry = Registry::default();
+        losses::fill_registry(&mut registry, engine, &descriptors, &[])?;
+        losses::mark_lost_logs(engine, &registry, &descriptors, &[])?;
+        engine.durability().make_durable()?;
+        Ok(())
+    }
+
     /// Opens a store from what its engine and its log hold. `process` must differ from that of every earlier process.
     ///
     /// The caller must have made the engine durable since opening it. Otherwise the store could acknowledge data that

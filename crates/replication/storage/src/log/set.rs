@@ -33,6 +33,7 @@ pub struct LogSet<D> {
     options: LogOptions,
     number: u64,
     count: usize,
+    is_missing: bool,
 }
 
 /// What a file is, by its name.
@@ -73,14 +74,22 @@ impl<D: Disk> LogSet<D> {
             Name::Log { set, count } if !names.contains(&Name::Unfinished { set }) => Some((set, count)),
             _ => None,
         });
-        let (number, count) = finished.max().unwrap_or((0, 1));
+        let newest = finished.max();
+        let (number, count) = newest.unwrap_or((0, 1));
         Ok(Self {
             disk: Arc::new(disk),
             identity,
             options,
             number,
             count,
+            is_missing: newest.is_none(),
         })
+    }
+
+    /// Whether no log was found. Opening creates one, which cannot be told from a log that was always empty.
+    #[must_use]
+    pub fn is_missing(&self) -> bool {
+        self.is_missing
     }
 
     /// The number of its logs.
@@ -151,6 +160,7 @@ impl<D: Disk> LogSet<D> {
             options: self.options.clone(),
             number: self.number + 1,
             count,
+            is_missing: true,
         };
         let mark = format!("set{}.unfinished", next.number);
         let mut logs = match next.write(&mark, held, worker_of) {

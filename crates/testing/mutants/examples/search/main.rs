@@ -252,7 +252,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
                     _ if suite == "one-phase" => one_phase::run(seed),
                     _ if suite == "databases" => databases::run(seed),
                     0 | 2 if suite == "repairs" => repairs::the_log_is_lost_twice(seed),
-                    _ if suite == "repairs" => repairs::only_a_tombstone_shows_the_loss(seed),
+                    _ if suite == "repairs" => repairs::only_the_files_show_the_loss(seed),
                     _ if suite == "zones" => zones::run(seed),
                     0 => left_behind::run(seed, &Judged::default()),
                     2 => lost_majority::run(seed, TWO_OF_FIVE, &Seen::default()),

@@ -65,14 +65,8 @@ impl Damage {
         let is_first_start = std::mem::take(&mut self.is_pending);
         let mut quarantined = replicas.iter().filter(|of| of.rebuild.is_some()).peekable();
         counts.restarts += u64::from(!is_first_start && quarantined.peek().is_some());
-        let lacks_log = |of: &ReplicaStatus| {
-            !matches!(of.rebuild, None | Some(RebuildStatus::CatchingUp { .. }))
-                && self.is_unsound(of.shard, of.replica)
-        };
-        let may_be_lost_again = self.latest != Some(Loss::Engine) && replicas.iter().any(lacks_log);
-        if is_first_start || is_unlisted || may_be_lost_again {
-            // Until the damaged replicas have new logs, a store cannot tell whether the first records of a new replica were
-            // never written, or were lost.
+        if is_first_start || is_unlisted {
+            // A store cannot tell whether the first records of a new replica were never written, or were lost.
             for new in quarantined.filter(|of| of.applied <= FIRST.0) {
                 self.hit.insert((new.shard, new.replica));
                 self.unsound.entry((new.shard, new.replica)).or_default();

@@ -100,16 +100,15 @@ impl Process {
     /// Starts a process. Empty disks are formatted first, as the server does.
     pub(crate) fn start(startup: &Startup<'_>, times: Times) -> Result<Self, Stop> {
         let open_logs = |count: Option<usize>| {
-            LogSet::find(
-                startup.disk.clone(),
-                startup.identity,
-                startup.log_options.clone(),
-            )
-            .and_then(|set| {
-                let count = count.unwrap_or(set.count());
-                set.open_for(count, |shard| worker_of(shard, count), LogSet::open_each)
-            })
-            .map_err(|error| open_failed(startup.disk, &error))
+            let failed = |error| open_failed(startup.disk, &error);
+            let options = startup.log_options.clone();
+            let set = LogSet::find(startup.disk.clone(), startup.identity, options).map_err(failed)?;
+            if set.is_missing() {
+                Store::mark_log_lost(&mut ModelEngine::open(startup.engine)?)?;
+            }
+            let count = count.unwrap_or(set.count());
+            set.open_for(count, |shard| worker_of(shard, count), LogSet::open_each)
+                .map_err(failed)
         };
         let store = startup.identity.store;
         let mut logs = open_logs(startup.is_formatted.then_some(startup.workers))?;

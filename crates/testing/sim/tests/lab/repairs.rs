@@ -37,7 +37,7 @@ rows! { two_of_five_are_damaged: two_replicas_are_rebuilt_after_the_shard_has_gr
 rows! { terms_come_before_members: a_replica_is_rebuilt_when_the_members_are_told_after_the_terms(); }
 rows! { the_engine_is_lost_twice: an_engine_is_lost_again_during_the_rebuild(); }
 rows! { the_log_is_lost_twice: a_log_is_lost_again_after_a_replica_was_created(); }
-rows! { only_a_tombstone_shows_the_loss: a_log_is_lost_with_the_only_replica_before_its_snapshot(); }
+rows! { only_the_files_show_the_loss: a_log_is_lost_with_the_only_replica_before_its_snapshot(); }
 
 fn with_one_worker_and_with_three(seed: u64, history: History, loss: Loss) -> Result<(), Violation> {
     a_write_is_on_one_sound_disk(2 * seed - 1, history, loss)?;
@@ -191,23 +191,24 @@ pub(crate) fn the_log_is_lost_twice(seed: u64) -> Result<(), Violation> {
     world.start_all();
     world.run_for(3 * SECOND)?;
     let child = split(&mut world, 0)?;
-    lose_the_log_of_an_empty_replica(&mut world, 0, child)?;
+    lose_the_log_of_an_empty_replica(&mut world, 0, child, None)?;
     world.unfilter(filter);
     close(world)
 }
 
-/// No replica of the node has applied anything, so only the one that it once had shows that its log cannot be empty.
-pub(crate) fn only_a_tombstone_shows_the_loss(seed: u64) -> Result<(), Violation> {
+/// The node's first replica has not applied anything, so an empty log would be plausible. The new log is one, so the power
+/// fails at each step of its creation.
+pub(crate) fn only_the_files_show_the_loss(seed: u64) -> Result<(), Violation> {
+    let mut steps = [None].into_iter().chain((1..=16).map(Some));
+    steps.try_for_each(|step| lose_the_log_of_a_spare_node(seed + step.unwrap_or(0), step))
+}
+
+fn lose_the_log_of_a_spare_node(seed: u64, power_fails_in: Option<u64>) -> Result<(), Violation> {
     let mut world = Setup::new(7).replicas(3).seed(seed).start();
     fill(&mut world)?;
     let spare = (0..7)
         .find(|node| world.status(*node).is_empty())
         .expect("one has none");
-    change(&mut world, FIRST, &[spare], &[])?;
-    change(&mut world, FIRST, &[], &[spare])?;
-    world.wait_until("the replica is removed", PATIENCE_US, |world| {
-        world.status(spare).is_empty()
-    })?;
     let filter = world.filter(|passing| match passing.kind() {
         MessageKind::SnapshotChunk => Verdict::Drop,
         _ => Verdict::Pass,
@@ -221,12 +222,18 @@ pub(crate) fn only_a_tombstone_shows_the_loss(seed: u64) -> Result<(), Violation
             remove: Vec::new(),
         },
     );
-    lose_the_log_of_an_empty_replica(&mut world, spare, FIRST)?;
+    lose_the_log_of_an_empty_replica(&mut world, spare, FIRST, power_fails_in)?;
     world.unfilter(filter);
     close(world)
 }
 
-fn lose_the_log_of_an_empty_replica(world: &mut World, node: usize, shard: u64) -> Result<(), Violation> {
+/// `power_fails_in` counts the operations on the log's disk in the next start.
+fn lose_the_log_of_an_empty_replica(
+    world: &mut World,
+    node: usize,
+    shard: u64,
+    power_fails_in: Option<u64>,
+) -> Result<(), Violation> {
     let is_there = |world: &World| world.replica(node, shard).is_some();
     world.wait_until("the replica is created", PATIENCE_US, is_there)?;
     world.run_for(SECOND / 2)?;
@@ -237,6 +244,12 @@ fn lose_the_log_of_an_empty_replica(world: &mut World, node: usize, shard: u64) 
     };
     assert_eq!(state(world), Some((0, false)));
     assert!(world.lose_log(node));
+    if let Some(operation) = power_fails_in {
+        world.die_in_log(node, operation, true);
+        world.start_all();
+        world.run_for(MILLISECOND)?;
+        world.crash_power(node);
+    }
     world.start_all();
     world.wait_until("the node is back", PATIENCE_US, is_there)?;
     assert!(
