@@ -196,8 +196,8 @@ pub(crate) fn the_log_is_lost_twice(seed: u64) -> Result<(), Violation> {
     close(world)
 }
 
-/// The node's first replica has not applied anything, so an empty log would be plausible. The new log is one, so the power
-/// fails at each step of its creation.
+/// The node's first replica has not applied anything, so an empty log would be plausible. Creating a new log therefore
+/// destroys the evidence, and the power fails at each step of that.
 pub(crate) fn only_the_files_show_the_loss(seed: u64) -> Result<(), Violation> {
     let mut steps = [None].into_iter().chain((1..=16).map(Some));
     steps.try_for_each(|step| lose_the_log_of_a_spare_node(seed + step.unwrap_or(0), step))
