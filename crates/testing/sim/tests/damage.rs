@@ -129,30 +129,33 @@ fn a_rebuilt_replica_stays_rebuilt_after_power_loss() {
     assert!(rotten as u64 > seeds / 2, "{rotten} pairs of logs");
 }
 
-/// No property would notice if seeds never damaged a shard that has split or moved.
+/// No property would notice if seeds never damaged a shard that has split or moved. Any change of the code deals the
+/// faults anew, so a rare kind may take more than the first twelve seeds.
 #[test]
 fn seeds_reach_damage_after_splits_and_moves() {
     let (options, mut counts) = (Options::short(), Counts::default());
     let has_damage = |seed: &u64| Plan::derive(*seed, Profile::Everything, &options).uses(Fault::Damage);
-    for seed in (100..).filter(has_damage).take(12) {
+    for (runs, seed) in (1..=36).zip((100..).filter(has_damage)) {
         match quorate_sim::run(seed, Profile::Everything, &options) {
             Ok(report) => counts += report.counts,
             Err(failure) => panic!("{failure}"),
         }
+        let seen = &counts.damage;
+        let kinds = [
+            seen.flipped_logs,
+            seen.flipped_with_workers,
+            seen.lost_logs,
+            seen.lost_engines,
+            seen.after_splits,
+            seen.after_moves,
+            seen.after_returns,
+            seen.restarts,
+            seen.rebuilt,
+            seen.rebuilt_after_changes,
+        ];
+        if runs >= 12 && !kinds.contains(&0) {
+            return println!("{runs} seeds: {seen:?}");
+        }
     }
-    let seen = counts.damage;
-    println!("{seen:?}");
-    let kinds = [
-        seen.flipped_logs,
-        seen.flipped_with_workers,
-        seen.lost_logs,
-        seen.lost_engines,
-        seen.after_splits,
-        seen.after_moves,
-        seen.after_returns,
-        seen.restarts,
-        seen.rebuilt,
-        seen.rebuilt_after_changes,
-    ];
-    assert!(kinds.iter().all(|count| *count > 0), "{seen:?}");
+    panic!("a kind of damage is never reached: {:?}", counts.damage);
 }
