@@ -129,8 +129,8 @@ fn a_rebuilt_replica_stays_rebuilt_after_power_loss() {
     assert!(rotten as u64 > seeds / 2, "{rotten} pairs of logs");
 }
 
-/// No property would notice if seeds never damaged a shard that has split or moved. Any change of the code deals the
-/// faults anew, so a rare kind may take more than the first twelve seeds.
+/// No property would notice if seeds never damaged a shard that has split or moved. A change of the code may give a
+/// seed other faults, so a rare kind may take more than the first twelve seeds.
 #[test]
 fn seeds_reach_damage_after_splits_and_moves() {
     let (options, mut counts) = (Options::short(), Counts::default());

@@ -56,7 +56,7 @@ pub(crate) fn fill_registry(
 ///
 /// A new replica may also lack records because the node crashed before writing them. Only the files or the other
 /// replicas tell the two cases apart, and that evidence disappears with the repair. So the conclusion is written to the
-/// engine. A replica's log is reset only after a later batch is durable.
+/// engine. If the replicas are the evidence, that needs no sync: their logs are reset only after a later batch is durable.
 pub(crate) fn mark_lost_logs(
     engine: &mut dyn Engine,
     registry: &Registry,
